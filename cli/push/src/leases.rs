@@ -8,6 +8,7 @@ use raftlog_delivery::{
     BATCH_BYTES_MAX, Call, Caller, Endpoint, Failed, Fields, Headers, Kind, Operation, batch_bytes, rfc3339,
 };
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_trace::{TRACEPARENT, TRACESTATE, TraceContext};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -159,7 +160,12 @@ impl<E: Endpoint> Leases<E> {
     }
 
     async fn attempt(&self, operations: &[LoggedOperation]) -> Result<(), Failed> {
-        let operations: Vec<_> = operations.iter().map(delivered).collect();
+        let contexts: Vec<_> = operations.iter().map(stored_context).collect();
+        let operations: Vec<_> = operations
+            .iter()
+            .zip(&contexts)
+            .map(|(operation, context)| delivered(operation, context.as_ref()))
+            .collect();
         let call = Call {
             caller: Caller::Consumer(&self.settings.declaration.name),
             operations: &operations,
@@ -202,7 +208,14 @@ fn batch_length(operations: &[LoggedOperation]) -> usize {
     fitting.count().max(1)
 }
 
-fn delivered(operation: &LoggedOperation) -> Operation<'_> {
+/// The trace context in the headers of an operation, if it is valid.
+fn stored_context(operation: &LoggedOperation) -> Option<TraceContext> {
+    let parent = operation.headers.get(TRACEPARENT)?;
+    let state = operation.headers.get(TRACESTATE).map_or("", String::as_str);
+    TraceContext::parse(parent, state)
+}
+
+fn delivered<'a>(operation: &'a LoggedOperation, trace: Option<&'a TraceContext>) -> Operation<'a> {
     let headers = operation.headers.iter();
     // Operations from before feature level 3 have no time, and no other fields.
     let fields = (operation.time_micros > 0).then(|| Fields {
@@ -221,7 +234,7 @@ fn delivered(operation: &LoggedOperation) -> Operation<'_> {
         term: operation.term,
         data: operation.data.clone(),
         fields,
-        trace: None,
+        trace,
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Operation<'a> {
     pub data: Bytes,
     /// Absent for an operation from before feature level 3.
     pub fields: Option<Fields<'a>>,
-    /// The context of this attempt's span, if the operation is traced.
+    /// The context in which the receiver continues: that of an executor's attempt, or for a consumer that in the operation's headers.
     pub trace: Option<&'a TraceContext>,
 }
 

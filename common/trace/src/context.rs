@@ -6,11 +6,17 @@ use http::{HeaderMap, HeaderValue};
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags};
 
+/// The header of a request or of an operation that identifies a span.
+pub const TRACEPARENT: &str = "traceparent";
+/// The header with the data of vendors about that span's trace.
+pub const TRACESTATE: &str = "tracestate";
 /// A longer `tracestate` is truncated.
 const STATE_BYTES_MAX: usize = 512;
 /// Longer entries are the first that a truncated `tracestate` loses.
 const LONG_ENTRY_BYTES: usize = 128;
 const SAMPLED: u8 = 1;
+/// The flag which says that the ID of the trace is random. Samplers downstream rely on it.
+const RANDOM: u8 = 2;
 
 tokio::task_local! {
     static CURRENT: Option<TraceContext>;
@@ -22,6 +28,8 @@ pub struct TraceContext {
     pub(crate) trace: u128,
     pub(crate) span: u64,
     pub(crate) is_sampled: bool,
+    /// The flags that stay the same throughout the trace.
+    pub(crate) inherited_flags: u8,
     /// Whether the trace began in this process.
     pub(crate) is_local: bool,
     /// Whether the span belongs to another process.
@@ -52,6 +60,7 @@ impl TraceContext {
             trace,
             span: u64::try_from(span).ok()?,
             is_sampled: flags & u128::from(SAMPLED) != 0,
+            inherited_flags: u8::try_from(flags).ok()? & RANDOM,
             is_local: false,
             is_remote: true,
             state: bounded_state(tracestate),
@@ -60,8 +69,8 @@ impl TraceContext {
 
     /// The context in the headers of a request.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let traceparent = headers.get("traceparent")?.to_str().ok()?;
-        let states = headers.get_all("tracestate").iter();
+        let traceparent = headers.get(TRACEPARENT)?.to_str().ok()?;
+        let states = headers.get_all(TRACESTATE).iter();
         let states: Vec<_> = states.filter_map(|state| state.to_str().ok()).collect();
         Self::parse(traceparent, &states.join(","))
     }
@@ -84,7 +93,8 @@ impl TraceContext {
 
     /// The value of the header `traceparent`.
     pub fn traceparent(&self) -> String {
-        let flags = if self.is_sampled { SAMPLED } else { 0 };
+        let sampled = if self.is_sampled { SAMPLED } else { 0 };
+        let flags = sampled | self.inherited_flags;
         format!("00-{:032x}-{:016x}-{flags:02x}", self.trace, self.span)
     }
 
@@ -102,8 +112,8 @@ impl TraceContext {
     pub fn add_to(&self, headers: &mut HeaderMap) {
         let traceparent = self.traceparent();
         for (name, text) in [
-            ("traceparent", Some(&*traceparent)),
-            ("tracestate", self.tracestate()),
+            (TRACEPARENT, Some(&*traceparent)),
+            (TRACESTATE, self.tracestate()),
         ] {
             if let Some(Ok(value)) = text.map(HeaderValue::from_str) {
                 headers.insert(name, value);
@@ -160,7 +170,12 @@ mod tests {
 
     #[test]
     fn valid_contexts_are_passed_on_in_version_0() {
-        for (version, rest, flags) in [("00", "01", "01"), ("00", "00", "00"), ("07", "81-more", "01")] {
+        for (version, rest, flags) in [
+            ("00", "01", "01"),
+            ("00", "00", "00"),
+            ("00", "03", "03"),
+            ("07", "81-more", "01"),
+        ] {
             let context = TraceContext::parse(&format!("{version}-{IDS}-{rest}"), "a=b").unwrap();
             assert_eq!(context.traceparent(), format!("00-{IDS}-{flags}"));
             let mut headers = HeaderMap::new();

@@ -26,7 +26,7 @@ mod span;
 mod tests;
 mod tracer;
 
-pub use context::{TraceContext, scope};
+pub use context::{TRACEPARENT, TRACESTATE, TraceContext, scope};
 pub use settings::{OtlpEndpoint, Service};
 pub use span::{Kind, Span};
 pub use tracer::{Tracing, is_on, register, start};

@@ -54,6 +54,7 @@ impl Span {
             trace: u128::from_be_bytes(ids.trace_id().to_bytes()),
             span: u64::from_be_bytes(ids.span_id().to_bytes()),
             is_sampled: ids.is_sampled(),
+            inherited_flags: parent.map_or(0, |parent| parent.inherited_flags),
             is_local: parent.is_none_or(|parent| parent.is_local),
             is_remote: false,
             state: parent.and_then(|parent| parent.state.clone()),

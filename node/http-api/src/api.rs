@@ -282,7 +282,7 @@ mod tests {
                 .filter(|it| it["in"] == "query")
                 .map(|it| it["name"].as_str().unwrap());
             let mut known = known.to_vec();
-            known.retain(|name| *name != submit::KEEP_CONTENT_TYPE);
+            known.retain(|name| ![submit::KEEP_CONTENT_TYPE, submit::KEEP_TRACE_CONTEXT].contains(name));
             assert_eq!(names.collect::<Vec<_>>(), known, "{method} {path}");
         }
     }

@@ -75,6 +75,12 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
     let logging = logging::init_quiet().map_err(Failure::failed)?;
+    let service = raftlog_trace::Service {
+        name: "raftctl-dev",
+        node: None,
+        warn: |line| tracing::warn!("{line}"),
+    };
+    let _tracing = raftlog_trace::start(service, None);
     // The node gets this very listener, so no other process can take a port that was picked.
     let listener = http::bind("--listen", arguments.listen).map_err(Failure::failed)?;
     let mut own = listener

@@ -51,7 +51,10 @@ impl PerOperation {
         );
         if let Some(trace) = operation.trace {
             environment.push(("TRACEPARENT", trace.traceparent()));
-            environment.extend(trace.tracestate().map(|state| ("TRACESTATE", state.to_owned())));
+            // The command must not inherit the state of another trace from this process.
+            if trace.tracestate().is_some() || std::env::var_os("TRACESTATE").is_some() {
+                environment.push(("TRACESTATE", trace.tracestate().unwrap_or_default().to_owned()));
+            }
         }
         let started = Guarded::start(&self.command, Some(operation.data.len()), environment);
         let (running, Output { stdout, stderr }) =

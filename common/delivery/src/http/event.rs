@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use anyhow::anyhow;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use raftlog_trace::TraceContext;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3;
@@ -49,6 +50,10 @@ struct Event<'a> {
     raftlogterm: u64,
     raftlogsubmitter: &'a str,
     raftlogheaders: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracestate: Option<&'a str>,
     #[serde(flatten)]
     attributes: Headers<'a>,
     data_base64: Base64<'a>,
@@ -95,9 +100,14 @@ impl Message {
             headers.insert(name("raftlog-leader-term"), term.into());
             headers.insert(name("ce-raftlogleaderterm"), term.into());
         }
+        let trace = event_trace(call, operation);
+        let traceparent = trace.map(TraceContext::traceparent).unwrap_or_default();
+        let tracestate = trace.and_then(TraceContext::tracestate).unwrap_or_default();
         for (header, text) in [
             ("ce-subject", fields.subject),
             ("ce-time", fields.time.as_deref().unwrap_or_default()),
+            ("ce-traceparent", traceparent.as_str()),
+            ("ce-tracestate", tracestate),
             ("raftlog-submitter", fields.submitter),
         ] {
             if !text.is_empty() {
@@ -125,6 +135,7 @@ impl Message {
         let events = call.operations.iter().map(|operation| {
             let fields = operation.fields_or_empty();
             let event = AppendedEvent::of(call.caller, operation);
+            let trace = event_trace(call, operation);
             Event {
                 specversion: SPEC_VERSION,
                 id: &operation.key,
@@ -136,6 +147,8 @@ impl Message {
                 raftlogterm: operation.term,
                 raftlogsubmitter: fields.submitter,
                 raftlogheaders: fields.headers.to_json(),
+                traceparent: trace.map(TraceContext::traceparent),
+                tracestate: trace.and_then(TraceContext::tracestate),
                 time: fields.time.as_deref(),
                 attributes: event.attributes,
                 data_base64: Base64(if event.is_empty { &[] } else { &operation.data }),
@@ -172,6 +185,14 @@ fn event_type<'a>(call: &Call<'_>, fields: &Fields<'a>) -> &'a str {
         Caller::Consumer(_) => fields.headers.get("type"),
     };
     own.filter(|own| !own.is_empty()).unwrap_or(EVENT_TYPE)
+}
+
+/// The context for the attributes of an event. An executor has none, because its context changes with each attempt, and the event must not.
+fn event_trace<'a>(call: &Call<'_>, operation: &Operation<'a>) -> Option<&'a TraceContext> {
+    match call.caller {
+        Caller::Executor { .. } => None,
+        Caller::Consumer(_) => operation.trace,
+    }
 }
 
 /// An executor's is `CLUSTER/FIRST-LAST-HASH`, with a hash of all indexes: batches of several subjects can differ in the middle. A
@@ -302,6 +323,30 @@ mod tests {
         assert_eq!(
             ["ce-id", "ce-source", "ce-type"].map(|name| &headers[name]),
             ["7-70", "/raftlog/consumers/shop.bill", "order%20paid"]
+        );
+    }
+
+    #[test]
+    fn each_event_in_the_batch_of_a_consumer_has_its_own_trace_context() {
+        let parents = [1, 2].map(|trace| format!("00-{trace:032}-00000000000000a7-01"));
+        let first = TraceContext::parse(&parents[0], "a=b");
+        let last = TraceContext::parse(&parents[1], "");
+        let mut operations = [7, 8, 9].map(|index| operation(index, "a", &[]));
+        operations[0].trace = first.as_ref();
+        operations[2].trace = last.as_ref();
+        let contexts = |call: &Call<'_>| -> Value {
+            let events: Vec<Value> = serde_json::from_slice(&Message::of(call, "a/b").unwrap().body).unwrap();
+            events
+                .iter()
+                .map(|event| json!([event["traceparent"], event["tracestate"]]))
+                .collect()
+        };
+        let mut call = call(&operations);
+        assert_eq!(contexts(&call), json!([[null, null], [null, null], [null, null]]));
+        call.caller = Caller::Consumer("shop");
+        assert_eq!(
+            contexts(&call),
+            json!([[parents[0], "a=b"], [null, null], [parents[1], null]])
         );
     }
 

@@ -31,8 +31,6 @@ const TEXTS: [&str; 8] = [
     "dataschema",
     DATA_TYPE,
 ];
-/// These attributes are dropped. They differ between the attempts of a sender, and a repeated idempotency key needs the same headers.
-const TRACING: [&str; 2] = ["traceparent", "tracestate"];
 /// A broker of Knative sets this attribute anew each time that a sender repeats an event.
 const ARRIVAL_TIME: &str = "knativearrivaltime";
 /// The data of an operation whose event has none, because an operation cannot be empty.
@@ -63,7 +61,6 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
     };
     let key = key(&attributes)?;
     let subject = attributes.remove("subject").unwrap_or_default();
-    attributes.retain(|name, _| !TRACING.contains(&name.as_str()));
     if let Some(content_type) = attributes.remove(DATA_TYPE) {
         attributes.insert(CONTENT_TYPE.to_string(), content_type);
     }
@@ -255,11 +252,7 @@ mod tests {
             (&*event.0.subject, &event.0.data[..]),
             ("é 1%", &br#"{"b": 1.10}"#[..])
         );
-        for headers in [
-            HEADERS.to_owned(),
-            HEADERS.replace("%C3%A9%201%25", "é 1%"),
-            format!("{HEADERS}|ce-traceparent:x|ce-tracestate:y"),
-        ] {
+        for headers in [HEADERS.to_owned(), HEADERS.replace("%C3%A9%201%25", "é 1%")] {
             assert_eq!(send(&headers, r#"{"b": 1.10}"#).as_ref(), Ok(&event), "{headers}");
         }
         assert_eq!(header_text(b"\xe9 1%"), "é 1%");

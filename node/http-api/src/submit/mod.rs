@@ -5,6 +5,7 @@ mod answer;
 mod cloud_event;
 mod document;
 mod headers;
+mod trace_context;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,9 +25,17 @@ const RPC: &str = "/raftlog.v1.Operations/Append";
 /// The OpenAPI document mentions this parameter only in a description. Generated clients always send the same content type, and a declared
 /// parameter would change the signature of their method.
 pub(crate) const KEEP_CONTENT_TYPE: &str = "keep_content_type";
-pub(crate) const OPERATION_PARAMETERS: &[&str] =
-    &["subject", "unchanged_since", "wait", "timeout", KEEP_CONTENT_TYPE];
-pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout"];
+/// This parameter is not declared either, so that the methods of generated clients keep their signatures.
+pub(crate) const KEEP_TRACE_CONTEXT: &str = "keep_trace_context";
+pub(crate) const OPERATION_PARAMETERS: &[&str] = &[
+    "subject",
+    "unchanged_since",
+    "wait",
+    "timeout",
+    KEEP_CONTENT_TYPE,
+    KEEP_TRACE_CONTEXT,
+];
+pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout", KEEP_TRACE_CONTEXT];
 
 /// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +80,7 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     let parameters = Parameters::of(&request.uri, known)?;
     let wait_for = wait_for(&parameters)?;
     let timeout = parameters.timeout()?;
+    let keeps_trace_context = parameters.flag(KEEP_TRACE_CONTEXT)?;
     let subject = parameters.text("subject")?.unwrap_or_default();
     let condition = condition(&parameters, subject)?;
     // The key and the headers of an event come from its attributes. The HTTP headers for them are ignored, which a request from `raftctl
@@ -99,7 +109,7 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     };
     let appending = async {
         let data = body::receive(&request.headers, body, body_max, &shared.arriving).await?;
-        let (operations, conditions) = match form {
+        let (mut operations, conditions) = match form {
             Form::Operation => {
                 let subject = subject.to_owned();
                 (
@@ -118,6 +128,11 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
                 (vec![operation], Vec::new())
             }
         };
+        if keeps_trace_context {
+            trace_context::keep(&request.headers, &mut operations);
+        } else if form == Form::CloudEvent {
+            trace_context::remove(&mut operations);
+        }
         check_size(&operations)?;
         let count = operations.len();
         let submission = v1::AppendSubmission {

@@ -1,14 +1,20 @@
-//! Traces from a client through the nodes to the executors.
+//! Traces from a client through the nodes to the executors, and through the log to `raftctl deliver`.
 
 use processes::cluster::{Cluster, Options};
 use processes::collector::{Collector, Span};
-use processes::process::{self, Finished};
+use processes::process::{self, Finished, Process};
 use processes::wait::eventually;
 use processes::{api, binaries, http};
 use raftlog_client::trace::{TraceContext, scope};
 use raftlog_client::{Submission, WaitFor};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Stdio;
 use tokio::task::JoinSet;
+
+use crate::http_api::client::Http;
+use crate::raftctl_deliver::stop;
 
 /// The span of the caller.
 const ROOT: &str = "00000000000000a7";
@@ -73,7 +79,7 @@ async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
     );
     let submitted = submit(&cluster, follower, &variables, "-o json hello").await;
     assert!(submitted.stderr.is_empty(), "{:?}", submitted.stderr);
-    let answer: serde_json::Value = serde_json::from_str(&submitted.text()).unwrap();
+    let answer: Value = serde_json::from_str(&submitted.text()).unwrap();
     assert_eq!(answer["trace_id"], trace(1));
 
     // The endpoint fails once.
@@ -271,4 +277,159 @@ async fn by_default_commits_are_timed_and_not_traced() {
         Some(2.0)
     );
     assert!(metric(&cluster, "raftlog_node_commit_seconds_sum").await > Some(0.0));
+}
+
+/// Starts `raftctl dev` with these variables, and returns it with its address.
+async fn dev(variables: &[(&str, &str)]) -> (Process, SocketAddr) {
+    let arguments = ["dev", "--listen=127.0.0.1:0"];
+    let mut dev = Process::spawn_with(
+        "dev",
+        binaries::path("raftctl"),
+        &arguments,
+        variables,
+        Stdio::null(),
+    );
+    let line = dev.wait_for_line_after(0, "its address", |_| true).await;
+    let announced: Value = serde_json::from_str(&line).unwrap();
+    (dev, announced["address"].as_str().unwrap().parse().unwrap())
+}
+
+#[test_support::test]
+async fn dev_exports_spans() {
+    let collector = Collector::start().await;
+    let (mut dev, address) = dev(&[("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url.as_str())]).await;
+    let parent = traceparent(1, "01");
+    let http = Http::at(address.port().into());
+    http.ask(
+        "POST /v1/operations",
+        &[("traceparent", parent.as_str())],
+        "placed",
+    )
+    .await
+    .json(200);
+    let path = collector.paths((&trace(1), ROOT), "commit", 1).await.remove(0);
+    assert_eq!(names(&path), ["commit", "POST /v1/operations"]);
+    assert_eq!(path[0].attributes["service.name"], "raftctl-dev");
+    stop(&mut dev).await;
+}
+
+#[test_support::test]
+async fn context_is_stored_on_request_and_a_retry_keeps_the_first() {
+    const KEEP: &str = "?keep_trace_context=true";
+    let (mut dev, address) = dev(&[]).await;
+    let http = Http::at(address.port().into());
+    for (route, header, body) in [
+        ("operations", "traceparent", "placed"),
+        (
+            "submissions",
+            "traceparent",
+            r#"{"operations":[{"data":"placed"}]}"#,
+        ),
+        ("cloudevents", "traceparent", "placed"),
+        ("cloudevents", "ce-traceparent", "placed"),
+    ] {
+        for (first_query, stored) in [("", None), (KEEP, Some(traceparent(1, "01")))] {
+            let key = format!("{route}-{header}{first_query}");
+            let post = async |query: &str, number: u32, body: String| {
+                let parent = traceparent(number, "01");
+                let headers = [
+                    (header, parent.as_str()),
+                    ("idempotency-key", key.as_str()),
+                    ("ce-id", key.as_str()),
+                    ("ce-source", "/shop"),
+                    ("ce-specversion", "1.0"),
+                    ("ce-type", "placed"),
+                ];
+                http.ask(&format!("POST /v1/{route}{query}"), &headers, body)
+                    .await
+            };
+            let first = post(first_query, 1, body.to_owned()).await.json(200);
+            for query in ["", KEEP] {
+                assert_eq!(post(query, 2, body.to_owned()).await.json(200), first, "{key}");
+                assert_eq!(
+                    post(query, 1, body.replace("placed", "paid")).await.status,
+                    422,
+                    "{key}"
+                );
+            }
+            let index = first.get("index").unwrap_or(&first["first_index"]);
+            let read = http.get(&format!("/v1/operations?from={index}")).await;
+            let operation: Value = serde_json::from_slice(&read.body).unwrap();
+            assert_eq!(
+                operation["headers"]["traceparent"].as_str(),
+                stored.as_deref(),
+                "{key}"
+            );
+        }
+    }
+    stop(&mut dev).await;
+}
+
+#[test_support::test]
+async fn deliver_passes_only_valid_contexts_to_webhooks_and_commands() {
+    let (mut dev, address) = dev(&[]).await;
+    let parents = [traceparent(1, "03"), traceparent(2, "00"), traceparent(0, "01")];
+    let submission = json!({"operations": [
+        {"data": "x", "subject": "s", "headers": {"traceparent": parents[0], "tracestate": "a=b"}},
+        {"data": "x", "subject": "s", "headers": {"traceparent": parents[1]}},
+        {"data": "x", "subject": "s", "headers": {"traceparent": parents[2], "tracestate": "a=b"}},
+    ]});
+    let http = Http::at(address.port().into());
+    http.ask("POST /v1/submissions", &[], submission.to_string())
+        .await
+        .json(200);
+    let endpoints = format!("--endpoints={address}");
+    let deliver = |words: &[&str]| {
+        let mut arguments = vec![endpoints.as_str(), "deliver", "--subject=s", "--start=first"];
+        arguments.extend_from_slice(words);
+        let variables = [("TRACEPARENT", "own"), ("TRACESTATE", "own")];
+        Process::spawn_with(
+            "deliver",
+            binaries::path("raftctl"),
+            &arguments,
+            &variables,
+            Stdio::null(),
+        )
+    };
+    let endpoint = Collector::start().await;
+    let mut webhook = deliver(&["webhook", &format!("--http-url={}/execute", endpoint.url)]);
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#"printf '%s|%s' "$TRACEPARENT" "$TRACESTATE" > "$0/$RAFTLOG_INDEX""#;
+    let mut command = deliver(&[
+        "command",
+        "--",
+        "sh",
+        "-c",
+        script,
+        directory.path().to_str().unwrap(),
+    ]);
+
+    let valid = [format!("{}|a=b", parents[0]), format!("{}|", parents[1])];
+    for (index, stored, in_headers, in_variables) in [
+        ("1", &parents[0], valid[0].as_str(), valid[0].as_str()),
+        ("2", &parents[1], valid[1].as_str(), valid[1].as_str()),
+        ("3", &parents[2], "|", "own|own"),
+    ] {
+        let request = eventually("the request", async || {
+            let mut requests = endpoint.executions().into_iter();
+            let found = requests.find(|headers| headers["raftlog-index"] == index);
+            found.ok_or_else(|| format!("operation {index} has not arrived"))
+        })
+        .await;
+        let header = |name: &str| request.get(name).map_or("", |value| value.to_str().unwrap());
+        assert_eq!(header("raftlog-header-traceparent"), stored.as_str());
+        assert_eq!(["traceparent", "tracestate"].map(header).join("|"), in_headers);
+        assert_eq!(
+            ["ce-traceparent", "ce-tracestate"].map(header).join("|"),
+            in_headers
+        );
+        eventually("the variables of the command", async || {
+            let written = std::fs::read_to_string(directory.path().join(index)).unwrap_or_default();
+            (written == in_variables).then_some(()).ok_or(written)
+        })
+        .await;
+    }
+    for process in [&mut webhook, &mut command, &mut dev] {
+        stop(process).await;
+    }
 }
