@@ -16,7 +16,7 @@ spec:
     - type: prometheus
       metadata:
         serverAddress: http://prometheus-operated.monitoring:9090
-        # More pods cannot help with parked queues, so this figure leaves them out.
+        # More pods cannot help with parked queues, scheduled operations or a paused consumer, so this figure leaves them out.
         # Only the leader has this series. last_over_time bridges a change of leader.
         query: >-
           max(last_over_time(raftlog_consumer_pending_unparked{namespace="shop", raftcluster="events", consumer="billing.orders"}[1m]))

@@ -23,7 +23,7 @@ macro_rules! style {
     };
 }
 
-pub(crate) const FILES: [File; 26] = [
+pub(crate) const FILES: [File; 27] = [
     (
         "/",
         "text/html; charset=utf-8",
@@ -55,6 +55,7 @@ pub(crate) const FILES: [File; 26] = [
     script!("events/requests.js"),
     script!("events/subjects.js"),
     script!("events/history.js"),
+    script!("events/progress.js"),
     script!("events/event.js"),
     script!("events/data.js"),
     script!("events/text.js"),

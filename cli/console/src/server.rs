@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::{
         cluster::{Cluster, Details, Operation},
-        events::{History, HistoryQuery, Subjects, SubjectsQuery, Unreadable},
+        events::{ConsumerProgress, History, HistoryQuery, Subjects, SubjectsQuery, Unreadable},
     };
 
     struct Fixed;
@@ -164,6 +164,10 @@ mod tests {
             })
         }
 
+        async fn progress(&self, _: &str) -> Result<Vec<ConsumerProgress>, Unreadable> {
+            Ok(Vec::new())
+        }
+
         async fn data(&self, _: u64) -> Result<axum::body::Bytes, Unreadable> {
             Ok("<script>".into())
         }
@@ -189,6 +193,8 @@ mod tests {
             ("GET /events/subjects?prefix=a/", 403, "not a/"),
             ("GET /events/history?from=5", 200, "\"searched_through\":5"),
             ("GET /events/history?to=x", 400, "to is not an index"),
+            ("GET /events/progress?subject=a", 200, "[]"),
+            ("GET /events/progress", 400, "subject is missing"),
             (
                 "GET /events/data/3",
                 200,

@@ -128,6 +128,8 @@ impl Monitor {
             failing: own.failing,
             parked: own.parked,
             stalled: observed.stall().map(str::to_owned),
+            scheduled: own.scheduled,
+            paused: own.paused,
         });
         status.problem.take().is_some()
     }

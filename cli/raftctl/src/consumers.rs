@@ -14,15 +14,28 @@ use crate::{common::Common, consumer_causes, text::count};
 /// Number of parked queues that are shown with each consumer.
 const PARKED_SHOWN_MAX: u32 = 3;
 
+/// The consumers that a caller asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'a> {
+    All,
+    /// Those whose filter has this subject, each with its progress.
+    OfSubject(&'a str),
+}
+
 /// The consumers of the cluster with these nodes.
-pub(crate) async fn check(common: &Common, nodes: &[Observation], timeout: Duration) -> ConsumersView {
+pub(crate) async fn check(
+    common: &Common,
+    nodes: &[Observation],
+    wanted: Wanted<'_>,
+    timeout: Duration,
+) -> ConsumersView {
     match ConsumersView::without_asking(&Situation::new(nodes)) {
         Some(known) => known,
         // A refused call would be a line in the audit log.
         None if common.lacks_read => ConsumersView::Unchecked(
             "that needs the permission read; `raftctl consumer list` shows them".to_owned(),
         ),
-        None => ask(common, nodes, timeout)
+        None => ask(common, nodes, wanted, timeout)
             .await
             .unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string())),
     }
@@ -32,6 +45,7 @@ pub(crate) async fn check(common: &Common, nodes: &[Observation], timeout: Durat
 pub(crate) async fn ask(
     common: &Common,
     nodes: &[Observation],
+    wanted: Wanted<'_>,
     timeout: Duration,
 ) -> Result<ConsumersView, Error> {
     let situation = Situation::new(nodes);
@@ -50,13 +64,22 @@ pub(crate) async fn ask(
         ..Options::default()
     };
     let client = Client::with_credentials(endpoints.collect(), options, common.for_all_connections())?;
+    list(&client, wanted).await.map(ConsumersView::Checked)
+}
+
+/// The consumers by name, with their oldest parked queues.
+pub(crate) async fn list(client: &Client, wanted: Wanted<'_>) -> Result<Vec<ObservedConsumer>, Error> {
+    let listed = match wanted {
+        Wanted::All => client.list_consumers().await?,
+        Wanted::OfSubject(subject) => client.consumers_of_subject(subject).await?,
+    };
     let mut calls = JoinSet::new();
-    for consumer in client.list_consumers().await? {
+    for consumer in listed {
         calls.spawn(with_parked(client.clone(), consumer));
     }
     let mut consumers = calls.join_all().await;
     consumers.sort_by(|a, b| a.consumer.name.cmp(&b.consumer.name));
-    Ok(ConsumersView::Checked(consumers))
+    Ok(consumers)
 }
 
 /// A consumer that the leader has just described.

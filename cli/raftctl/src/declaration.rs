@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use clap::{Args, ValueEnum};
 use raftlog_client::Error;
 use raftlog_proto::{
@@ -19,6 +19,8 @@ use crate::{
 };
 
 pub(crate) const STARTS: &str = "first|new|INDEX|TIME";
+/// The longest delay that a cluster accepts.
+const DELAY_MAX: Duration = Duration::from_hours(400 * 24);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeclarationFlags {
@@ -36,7 +38,8 @@ pub(crate) struct DeclarationFlags {
     /// All operations whose subject does not begin with $, which is the default of a new consumer
     #[arg(long, conflicts_with_all = ["subjects", "prefixes"])]
     all_subjects: bool,
-    /// Allow other subjects or prefixes than the consumer has. They apply from its position on, and queues outside them are removed
+    /// Allow a shorter delay, and other subjects or prefixes than the consumer has. They apply from its position on, and queues outside
+    /// them are removed
     #[arg(long)]
     update: bool,
     /// What is delivered in order; cannot be changed [default: subject]
@@ -45,6 +48,9 @@ pub(crate) struct DeclarationFlags {
     /// Time after which a lease expires unless its worker extends it; 1s to 1h [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease_timeout: Option<Duration>,
+    /// Deliver no operation before its time plus this delay, such as 30m or 7d; up to 400d [default: that of the consumer, at first 0s]
+    #[arg(long = "delay", value_name = "DURATION", value_parser = delay_milliseconds)]
+    delay_milliseconds: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -74,6 +80,7 @@ impl DeclarationFlags {
                 order: order.into(),
                 start: self.start,
                 lease_timeout_milliseconds: self.lease_timeout.map(milliseconds),
+                delay_milliseconds: self.delay_milliseconds,
                 ..other
             }),
             update: self.update,
@@ -90,8 +97,15 @@ impl DeclarationFlags {
     pub(crate) fn failure(&self, error: Error) -> Failure {
         match &error {
             Error::Refused { reason, .. } if reason == reason::CONSUMER_DIFFERS && !self.update => {
+                Failure::from(error).with_note(
+                    "--update allows other subjects or prefixes and a shorter delay, but no other order",
+                )
+            }
+            Error::Refused { reason, .. }
+                if reason == reason::FEATURE_UNAVAILABLE && self.delay_milliseconds > Some(0) =>
+            {
                 Failure::from(error)
-                    .with_note("--update allows other subjects or prefixes, but no other order")
+                    .with_note("the consumer may exist without the delay, so start no worker for it yet")
             }
             _ => error.into(),
         }
@@ -100,6 +114,14 @@ impl DeclarationFlags {
 
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Rounds up, so that no operation comes early.
+fn delay_milliseconds(text: &str) -> anyhow::Result<u64> {
+    let delay = humantime::parse_duration(text).map_err(|error| anyhow!("{error}; for example 30m or 7d"))?;
+    ensure!(delay <= DELAY_MAX, "must be at most 400d");
+    let whole = milliseconds(delay);
+    Ok(whole + u64::from(Duration::from_millis(whole) < delay))
 }
 
 pub(crate) fn start(text: &str) -> anyhow::Result<ConsumerStart> {
@@ -116,6 +138,23 @@ pub(crate) fn start(text: &str) -> anyhow::Result<ConsumerStart> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_delay_has_up_to_400_days_and_is_rounded_up() {
+        for (text, expected) in [
+            ("0s", Some(0)),
+            ("1ns", Some(1)),
+            ("1001us", Some(2)),
+            ("1h30m", Some(5_400_000)),
+            ("400d", Some(34_560_000_000)),
+            ("400d 1ns", None),
+            ("30", None),
+            ("-1s", None),
+            ("", None),
+        ] {
+            assert_eq!(delay_milliseconds(text).ok(), expected, "{text}");
+        }
+    }
 
     #[test]
     fn start_is_a_word_an_index_or_a_time() {

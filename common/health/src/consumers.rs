@@ -120,6 +120,24 @@ impl ObservedConsumer {
         }
     }
 
+    /// The operations that wait for the delay, such as `2 operations scheduled, the next due in 5 minutes`; `None` if none is known.
+    pub fn scheduled(&self) -> Option<String> {
+        let status = self.status();
+        let mut text = match status.scheduled {
+            Some(scheduled @ 1..) => format!("{} scheduled", words::count(scheduled, "operation")),
+            None if status.next_scheduled_index > 0 => "scheduled operations not counted yet".to_owned(),
+            _ => return None,
+        };
+        if status.next_due_time_micros > 0 {
+            let left = status.next_due_time_micros.saturating_sub(self.time_micros);
+            text += &format!(
+                ", the next due in {}",
+                words::time(left / words::MICROS_PER_MILLI)
+            );
+        }
+        Some(text)
+    }
+
     /// The status of the consumer in one line, without any text of users.
     pub fn summary(&self) -> String {
         let status = self.status();
@@ -140,8 +158,10 @@ impl ObservedConsumer {
         let queues = queues.into_iter().filter(|(queues, _)| *queues > 0);
         let queues =
             queues.map(|(queues, state)| format!("{} {state}", words::count(queues.into(), "queue")));
-        let parts = [pending]
+        let paused = status.paused.then(|| "paused".to_owned());
+        let parts = [paused, Some(pending), self.scheduled()]
             .into_iter()
+            .flatten()
             .chain(queues)
             .chain(self.stall().map(|reason| format!("stalled with {reason}")))
             .chain([format!("last pull {}", self.last_pull())]);

@@ -69,7 +69,7 @@ pub enum DeliverReason {
 pub struct ConsumerFigures {
     /// Operations up to this index are done, except those that are left in open queues.
     pub position: u64,
-    /// Operations that are not done; `None` until they are counted.
+    /// Operations that are due and not done; `None` until they are counted.
     pub pending: Option<u64>,
     /// The same without the operations of parked queues; also `None` if the leader is too old to count them.
     pub pending_unparked: Option<u64>,
@@ -87,6 +87,10 @@ pub struct ConsumerFigures {
     pub parked: u32,
     /// `OUT_OF_RANGE` or `TOO_MANY_QUEUES`.
     pub stalled: Option<String>,
+    /// Operations that wait for the delay; `None` until they are counted, and if the leader is too old to have delays.
+    pub scheduled: Option<u64>,
+    /// Whether the consumer gives no new leases until it is resumed.
+    pub paused: bool,
 }
 
 /// The state of the URL or command, as `raftctl deliver` knows it.

@@ -401,6 +401,30 @@ tests:
           - {labels: '{alertname="RaftConsumerQueuesParked", consumer="slow"}', value: 1}
           - {labels: '{alertname="RaftConsumerQueuesParked", consumer="stuck"}', value: 1}
 
+  # The position of delayed lags on purpose, and its oldest operation is parked. Consumer overdue has a delay too, and no workers.
+  - name: a pause or a delay makes no consumer behind, and retention still warns
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_commit_index{raftcluster="a", pod="a-0"}', values: '5000+100x30'}
+      - {series: 'raftlog_consumer_paused{raftcluster="a", pod="a-0", consumer="paused"}', values: '1x30'}
+      - {series: 'raftlog_consumer_oldest_pending_age_seconds{raftcluster="a", pod="a-0", consumer="paused"}', values: '0+60x30'}
+      - {series: 'raftlog_consumer_failing_queues{raftcluster="a", pod="a-0", consumer="paused"}', values: '10x30'}
+      - {series: 'raftlog_consumer_retention_used_ratio{raftcluster="a", pod="a-0", consumer="paused"}', values: '0.9x30'}
+      - {series: 'raftlog_consumer_scheduled{raftcluster="a", pod="a-0", consumer="delayed"}', values: '3000x30'}
+      - {series: 'raftlog_consumer_oldest_pending_age_seconds{raftcluster="a", pod="a-0", consumer="delayed"}', values: '0+60x30'}
+      - {series: 'raftlog_consumer_position{raftcluster="a", pod="a-0", consumer="delayed"}', values: '2000+100x30'}
+      - {series: 'raftlog_consumer_queues{raftcluster="a", pod="a-0", consumer="delayed", state="parked"}', values: '1x30'}
+      - {series: 'raftlog_consumer_scheduled{raftcluster="a", pod="a-0", consumer="overdue"}', values: '3000x30'}
+      - {series: 'raftlog_consumer_paused{raftcluster="a", pod="a-0", consumer="overdue"}', values: '0x30'}
+      - {series: 'raftlog_consumer_oldest_pending_age_seconds{raftcluster="a", pod="a-0", consumer="overdue"}', values: '0+60x30'}
+    promql_expr_test:
+      - expr: count by (alertname, consumer) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="RaftConsumerNearRetention", consumer="paused"}', value: 1}
+          - {labels: '{alertname="RaftConsumerQueuesParked", consumer="delayed"}', value: 1}
+          - {labels: '{alertname="RaftConsumerBehind", consumer="overdue"}', value: 1}
+
   - name: the queues of one consumer fail all the time, and those of another now and then
     interval: 1m
     input_series:
@@ -429,7 +453,7 @@ tests:
               summary: Consumer late of cluster a is about to lose operations
               description: >-
                 Consumer late of cluster a needs an operation that has used 90% of its retention. Let the replicators keep operations for
-                longer, and let the consumer catch up.
+                longer. Run raftctl explain, which says whether the consumer is behind, is paused, or waits for its delay.
               runbook_url: docs/runbooks.md#raftconsumernearretention
     promql_expr_test:
       - expr: count by (alertname, consumer, reason) (ALERTS{alertstate="firing"})

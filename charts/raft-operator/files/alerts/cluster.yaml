@@ -304,15 +304,19 @@ groups:
 
       # Only the leader's replicator has the series of consumers. last_over_time bridges the gap when they move to another pod, which would
       # otherwise begin the wait of an alert again. A parked queue keeps the oldest operation pending, and has an alert of its own. With
-      # one, a consumer is behind only if its position is, too.
+      # one, a consumer is behind only if its position is, too. The position says nothing while it waits for scheduled operations.
       - alert: RaftConsumerBehind
         expr: |
           max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_oldest_pending_age_seconds[3m])) > 300
           unless (
             max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_queues{state="parked"}[3m])) > 0
-            unless max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_position[3m]))
-              < on (namespace, raftcluster) group_left max by (namespace, raftcluster) (raftlog_node_commit_index offset 5m)
+            unless (
+              max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_position[3m]))
+                < on (namespace, raftcluster) group_left max by (namespace, raftcluster) (raftlog_node_commit_index offset 5m)
+              unless max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_scheduled[3m])) > 0
+            )
           )
+          unless max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_paused[3m])) == 1
         for: 10m
         labels:
           severity: warning
@@ -325,8 +329,11 @@ groups:
           runbook_url: docs/runbooks.md#raftconsumerbehind
 
       # Single failures are normal, so queues have to fail in every sample. Without max_attempts, they are never parked.
+      # The queues of a paused consumer get no attempt that could succeed.
       - alert: RaftConsumerQueuesFailing
-        expr: max by (namespace, raftcluster, consumer) (min_over_time(raftlog_consumer_failing_queues[3m])) > 0
+        expr: |
+          max by (namespace, raftcluster, consumer) (min_over_time(raftlog_consumer_failing_queues[3m])) > 0
+          unless max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_paused[3m])) == 1
         for: 15m
         labels:
           severity: warning
@@ -364,7 +371,8 @@ groups:
           description: >-
             Consumer {{ $labels.consumer }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} needs an operation that has used
-            {{ $value | humanizePercentage }} of its retention. Let the replicators keep operations for longer, and let the consumer catch up.
+            {{ $value | humanizePercentage }} of its retention. Let the replicators keep operations for longer. Run raftctl explain,
+            which says whether the consumer is behind, is paused, or waits for its delay.
           runbook_url: docs/runbooks.md#raftconsumernearretention
 
       - alert: RaftConsumerStalled

@@ -3,6 +3,7 @@
 import { find, make, write } from '../dom.js';
 import { addressOf, current, parents } from './address.js';
 import * as events from './history.js';
+import * as progress from './progress.js';
 import { ask } from './requests.js';
 import * as subjects from './subjects.js';
 import { plain, userText } from './text.js';
@@ -33,6 +34,7 @@ function show() {
   document.body.classList.toggle('of-subject', subject !== '');
   showPath(view);
   events.showHistory(view);
+  progress.showProgress(view);
   subjects.showSubjects(view);
 }
 
@@ -65,6 +67,7 @@ find('search').addEventListener('submit', (event) => {
 });
 find('retry').addEventListener('click', () => {
   events.reload();
+  progress.reload();
   subjects.reload();
 });
 addEventListener('popstate', show);

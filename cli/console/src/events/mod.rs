@@ -1,4 +1,4 @@
-//! The data of the view of events: subjects, and the history of a subject or a prefix.
+//! The data of the view of events: subjects, the history of a subject or a prefix, and how far consumers are with a subject.
 
 mod query;
 mod routes;
@@ -18,6 +18,12 @@ pub trait Events: Send + Sync + 'static {
 
     /// Returns a page of events.
     fn history(&self, query: &HistoryQuery) -> impl Future<Output = Result<History, Unreadable>> + Send;
+
+    /// Returns the consumers whose filter has this subject, by name.
+    fn progress(
+        &self,
+        subject: &str,
+    ) -> impl Future<Output = Result<Vec<ConsumerProgress>, Unreadable>> + Send;
 
     /// Returns all data of the event with this index.
     fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, Unreadable>> + Send;
@@ -102,6 +108,32 @@ pub struct Event {
     /// It is a stub.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
+}
+
+/// The progress of a consumer with one subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ConsumerProgress {
+    /// The name of the consumer.
+    pub name: String,
+    /// The name of the state in the HTTP API.
+    pub state: &'static str,
+    /// A sentence without its period, which names the next operation and its worker.
+    pub summary: String,
+    /// The error that the worker has reported; empty if none is known.
+    pub error: String,
+    /// The reasons for which the subject waits.
+    pub causes: Vec<Cause>,
+    /// One of the causes needs somebody's attention.
+    pub is_held_up: bool,
+}
+
+/// A reason for which a subject waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Cause {
+    /// A sentence without its period. It may have text of users.
+    pub text: String,
+    /// The next step, with its commands between backticks.
+    pub next: String,
 }
 
 /// The way in which data can be shown. Headers have no part in this, because they may be wrong.

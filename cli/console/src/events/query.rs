@@ -62,6 +62,11 @@ impl HistoryQuery {
     }
 }
 
+/// The subject of a request that needs one.
+pub(super) fn subject(query: &str) -> Result<String, Unreadable> {
+    text(query, "subject")?.ok_or_else(|| Unreadable::Invalid("subject is missing".to_owned()))
+}
+
 /// The value of a parameter, unless it is absent or empty.
 fn text(query: &str, name: &str) -> Result<Option<String>, Unreadable> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));

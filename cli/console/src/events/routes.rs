@@ -12,7 +12,7 @@ use axum::{
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::{Events, HistoryQuery, SubjectsQuery, Unreadable};
+use super::{Events, HistoryQuery, SubjectsQuery, Unreadable, query};
 
 /// Maximum number of reads at a time. Further requests wait, and the limit on connections bounds their number.
 const READS_MAX: usize = 4;
@@ -40,6 +40,7 @@ pub(crate) fn router<E: Events>(events: E) -> Router {
     Router::new()
         .route("/events/subjects", get(subjects::<E>))
         .route("/events/history", get(history::<E>))
+        .route("/events/progress", get(progress::<E>))
         .route("/events/data/{index}", get(data::<E>))
         .with_state(Arc::new(Reader { events, reads }))
 }
@@ -58,6 +59,14 @@ async fn history<E: Events>(
 ) -> Result<Response, Unreadable> {
     let query = HistoryQuery::parse(&query.unwrap_or_default())?;
     Ok(Json(reader.limited(reader.events.history(&query)).await?).into_response())
+}
+
+async fn progress<E: Events>(
+    State(reader): State<Arc<Reader<E>>>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Unreadable> {
+    let subject = query::subject(&query.unwrap_or_default())?;
+    Ok(Json(reader.limited(reader.events.progress(&subject)).await?).into_response())
 }
 
 /// A browser saves the bytes as a file, and never shows or runs them.

@@ -121,7 +121,7 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
         lacks_read: common.lacks_read || (is_local && has_rules),
         ..common.clone()
     };
-    health.add_consumers(consumers::check(common, &nodes, answer_timeout).await);
+    health.add_consumers(consumers::check(common, &nodes, consumers::Wanted::All, answer_timeout).await);
     let state = state(&health);
     Output::stdout().result(common.output, &health, || render(&health), || state.to_owned())?;
     if is_sufficient(&health, arguments) {

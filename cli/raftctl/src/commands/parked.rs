@@ -111,7 +111,7 @@ async fn list(common: &Common, targets: &Targets, selection: &ParkedSelection) -
 async fn consumer_notes(common: &Common) -> Result<Vec<String>, Failure> {
     let client = common.client(Options::default())?;
     let nodes = cluster_status::fetch_distinct(&client, NOTES_TIMEOUT, common.origin).await;
-    let consumers = consumers::check(common, &nodes, NOTES_TIMEOUT).await;
+    let consumers = consumers::check(common, &nodes, consumers::Wanted::All, NOTES_TIMEOUT).await;
     let checked = consumers.checked().unwrap_or_default().iter();
     let notes = checked
         .filter(|observed| observed.status().parked > 0)

@@ -32,7 +32,7 @@ impl Checks {
         if let Some((consumers, _)) = latest.as_ref().filter(|(_, due)| Instant::now() < *due) {
             return consumers.clone();
         }
-        let answer = consumers::ask(common, nodes, ANSWER_TIMEOUT).await;
+        let answer = consumers::ask(common, nodes, consumers::Wanted::All, ANSWER_TIMEOUT).await;
         let interval = match &answer {
             Err(Error::Refused { reason, .. })
                 if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) =>

@@ -17,6 +17,7 @@ Commands, with the arguments of raftctl:
   health   Exit with 0 if the cluster is healthy
   verify   Compare the logs and results of all members
   submit   Submit operations and wait until they are committed
+  import   Append the operations of an export, from a file on this host
   watch    Print committed operations
   get      Print a committed operation
   subjects List the subjects with their latest operations
@@ -38,12 +39,13 @@ For a RaftConsumer, NAME is raftconsumer/billing, and these commands need permis
   consumer Show and manage its consumer from one of its pods, as in `kubectl raft consumer raftconsumer/billing queues`
   logs     Print the log lines of its pods";
 
-const COMMANDS: [&str; 20] = [
+const COMMANDS: [&str; 21] = [
     "status",
     "explain",
     "health",
     "verify",
     "submit",
+    "import",
     "watch",
     "get",
     "subjects",
@@ -88,8 +90,18 @@ const SUBCOMMANDS: [&str; 13] = [
     "accept-loss",
 ];
 /// The same for `consumer`.
-pub(super) const OF_CONSUMER: [&str; 8] = [
-    "add", "list", "show", "queues", "retry", "drop", "reset", "delete",
+pub(super) const OF_CONSUMER: [&str; 11] = [
+    "add",
+    "list",
+    "show",
+    "queues",
+    "retry",
+    "drop",
+    "pause",
+    "resume",
+    "redeliver",
+    "reset",
+    "delete",
 ];
 
 /// Flags of kubectl, which have a value.
@@ -254,6 +266,7 @@ impl Arguments {
             "parked",
             "consumer",
             "submit",
+            "import",
             "query",
         ]
         .contains(&self.command.as_str())
@@ -263,8 +276,8 @@ impl Arguments {
     pub(super) fn permission(&self) -> Option<&'static str> {
         match self.command.as_str() {
             "status" | "health" | "feature-level" => None,
-            "explain" if !self.has_index() => None,
-            "submit" => Some("submit"),
+            "explain" if !self.has_index() && !self.has_flag("--subject") => None,
+            "submit" | "import" => Some("submit"),
             "erase" => Some("erase"),
             "consumer" => match self
                 .rest
@@ -418,6 +431,8 @@ mod tests {
                 "consume",
             ),
             ("consumer demo delete list", "delete list", "admin"),
+            ("consumer pause demo list", "pause list", "admin"),
+            ("consumer demo resume mailer", "resume mailer", "admin"),
         ] {
             let parsed = parse(line).unwrap().unwrap();
             assert_eq!(
@@ -426,6 +441,13 @@ mod tests {
                 "{line}"
             );
             assert!(!parsed.runs_in_a_pod() && !parsed.uses_replicators(), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_subject_is_explained_with_the_permission_read() {
+        for line in ["explain demo --subject a", "explain demo --subject=a"] {
+            assert_eq!(parse(line).unwrap().unwrap().permission(), Some("read"), "{line}");
         }
     }
 

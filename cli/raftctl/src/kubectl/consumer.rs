@@ -69,6 +69,10 @@ mod tests {
                 "consumer raftconsumer/hook drop 7 --force",
                 "consumer drop billing.hook 7 --force",
             ),
+            (
+                "consumer raftconsumer/hook redeliver --subject list --from 7",
+                "consumer redeliver billing.hook --subject list --from 7",
+            ),
             ("consumer raftconsumers/hook list", "consumer list"),
         ] {
             let parsed = Arguments::parse(line.split(' ').map(OsString::from))

@@ -27,11 +27,18 @@ impl ObservedConsumer {
     /// The findings about this consumer, the most important first.
     pub fn findings(&self) -> Vec<Finding> {
         let stalled = stalled(self);
-        let without_workers = without_workers(self);
-        let is_explained = stalled.is_some() || without_workers.is_some();
+        let paused = paused(self);
+        let without_workers = without_workers(self).filter(|_| paused.is_none());
+        let is_explained = stalled.is_some() || paused.is_some() || without_workers.is_some();
         let causes = consumer_causes::findings(self);
         let behind = behind(self, causes.first()).filter(|_| !is_explained);
-        let findings = [stalled, near_retention(self), without_workers, parked(self)];
+        let findings = [
+            stalled,
+            near_retention(self),
+            paused,
+            without_workers,
+            parked(self),
+        ];
         findings
             .into_iter()
             .flatten()
@@ -108,19 +115,38 @@ fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {
     let status = observed.status();
     let is_near =
         status.retention_used >= RETENTION_NEARLY_USED && status.stalled() != ConsumerStall::OutOfRange;
-    is_near.then(|| {
+    if !is_near {
+        return None;
+    }
+    let (operation, advice) = match (status.oldest_pending_index, status.next_scheduled_index) {
+        (0, index @ 1..) => (
+            format!("the scheduled operation {index}"),
+            "its delay, which retention has to outlast",
+        ),
+        (index, _) => (format!("operation {index}"), "what holds it up"),
+    };
+    Some(notice(
+        Problem::ConsumerNearRetention,
+        format!(
+            "Consumer {name} still needs {operation}, which has used {:.0} % of its retention",
+            (status.retention_used * 100.0).floor()
+        ),
+        "Consumers do not hold back retention, so it stalls once that operation is dropped",
+        format!(
+            "raise the --retain limits of the replicators, or keep everything with --retain-all; `raftctl consumer show {name}` \
+             shows {advice}"
+        ),
+    ))
+}
+
+fn paused(observed: &ObservedConsumer) -> Option<Finding> {
+    let name = &observed.consumer.name;
+    observed.status().paused.then(|| {
         notice(
-            Problem::ConsumerNearRetention,
-            format!(
-                "Consumer {name} still needs operation {}, which has used {:.0} % of its retention",
-                status.oldest_pending_index,
-                (status.retention_used * 100.0).floor()
-            ),
-            "Consumers do not hold back retention, so it stalls once that operation is dropped",
-            format!(
-                "raise the --retain limits of the replicators, or keep everything with --retain-all; `raftctl consumer show {name}` \
-                 shows what holds it up"
-            ),
+            Problem::ConsumerPaused,
+            format!("Consumer {name} is paused"),
+            "Its workers get no new leases, and its operations wait for as long as retention keeps them",
+            format!("once the reason for the pause has passed, run `raftctl consumer resume {name}`"),
         )
     })
 }

@@ -65,6 +65,7 @@ pub enum Problem {
     ConsumerOutOfRange,
     ConsumerTooManyQueues,
     ConsumerNearRetention,
+    ConsumerPaused,
     ConsumerWithoutWorkers,
     ConsumerParked,
     ConsumerFailing,

@@ -34,6 +34,7 @@ fn mailer(change: impl FnOnce(&mut ConsumerStatus)) -> ObservedConsumer {
             }),
             status: Some(status),
             causes: Some(ConsumerCauses::default()),
+            queue: None,
         },
         parked: Vec::new(),
         time_micros: NOW_MICROS,
@@ -45,6 +46,21 @@ fn late(change: impl FnOnce(&mut ConsumerStatus)) -> ObservedConsumer {
     mailer(|status| {
         status.oldest_pending_time_micros = ago(600);
         change(status);
+    })
+}
+
+/// A consumer without workers, all of whose operations wait for its delay.
+fn delayed(retention_used: f64) -> ObservedConsumer {
+    mailer(|status| {
+        *status = ConsumerStatus {
+            pending: Some(0),
+            scheduled: Some(2),
+            next_scheduled_index: 10,
+            next_due_time_micros: NOW_MICROS + 300_000_000,
+            served_milliseconds: 3_600_000,
+            retention_used,
+            ..ConsumerStatus::default()
+        };
     })
 }
 
@@ -127,6 +143,24 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             "",
         ),
         ("slow", late(|_| ()), "behind", "add workers"),
+        ("only scheduled", delayed(0.5), "", ""),
+        (
+            "a delay near the retention",
+            delayed(0.9),
+            "near-retention",
+            "the scheduled operation 10",
+        ),
+        ("paused", late(|it| it.paused = true), "paused", "resume mailer"),
+        (
+            "paused for too long, without workers",
+            late(|it| {
+                it.paused = true;
+                it.retention_used = 0.9;
+                quiet(it);
+            }),
+            "near-retention paused",
+            "needs operation 7",
+        ),
         (
             "fails",
             late(|it| it.waiting = 1),
@@ -318,6 +352,11 @@ fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
 #[test]
 fn a_summary_says_only_what_is_known() {
     for (consumer, has_workers, summary) in [
+        (
+            delayed(0.0),
+            Some(false),
+            "nothing pending; 2 operations scheduled, the next due in 5 minutes; last pull none in the last 60 minutes",
+        ),
         (
             late(|it| (it.waiting_pulls, it.leased, it.parked) = (2, 1, 2)),
             Some(true),

@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::console::{
     DESKTOP, FAILURES, PHONE, address_of_page, expect_width_to_fit, save_picture, wait_until,
 };
+use crate::consumers::{Consumer, workers};
 
 /// Short names for what the page shows.
 const HELPERS: &str = "
@@ -329,4 +330,60 @@ async fn an_open_page_replaces_an_erased_event() {
         "shows('(erased)') && !shows('s3cret')",
     )
     .await;
+}
+
+#[test_support::test]
+async fn browser_shows_how_far_each_consumer_is_with_a_subject() {
+    let mut browser = Browser::start().await;
+    let (cluster, consumer) = workers::start(json!({"prefixes": ["orders/"]})).await;
+    let delayed = json!({"start": "first", "prefixes": ["orders/"], "delay": "1h"});
+    Consumer::at(&cluster, 1, "timeouts").create(delayed).await;
+    consumer.http.append("orders/42", "placed").await;
+    let worker = consumer.as_worker("pod-1");
+    let lease = worker.lease("").await;
+    let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
+    let address = address_of_page(&mut ui).await;
+    browser.show_on(PHONE).await;
+    let page = format!("http://{address}/events?subject=orders/42");
+    browser.open(&page, &format!("{FAILURES}{HELPERS}")).await;
+    expect_texts(&mut browser, ".badge", "leased|scheduled").await;
+    wait_until(
+        &mut browser,
+        "the details",
+        "shows('pod-1') && shows('scheduled until')",
+    )
+    .await;
+
+    let error = format!("<b>no address</b>\u{202e}{}", "x".repeat(200));
+    assert!(
+        worker
+            .end(&lease, json!({"action": "park", "error": error}))
+            .await
+    );
+    consumer.ask("POST /pause", json!(null)).await.json(200);
+    let commands =
+        "raftctl consumer retry c --subject orders/42|raftctl consumer drop c 1|raftctl consumer resume c";
+    expect_texts(&mut browser, ".held-up code", commands).await;
+    expect_texts(
+        &mut browser,
+        ".held-up .error",
+        &error.replace('\u{202e}', "U+202E"),
+    )
+    .await;
+    expect_width_to_fit(&mut browser).await;
+    assert_eq!(browser.evaluate("failures").await, Ok(json!([])));
+
+    browser.open(&format!("http://{address}/"), "").await;
+    wait_until(
+        &mut browser,
+        "the consumers",
+        "/paused.*1 operation scheduled/.test(texts('#consumers p'))",
+    )
+    .await;
+    browser
+        .open(&format!("http://{address}/events?subject=users/1"), "")
+        .await;
+    wait_until(&mut browser, "no match", "shows('No consumer')").await;
+    ui.kill().await;
+    wait_until(&mut browser, "no answer", "shows('Consumers were not checked')").await;
 }

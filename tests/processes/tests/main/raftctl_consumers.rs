@@ -13,6 +13,7 @@ use raftlog_client::{Append, NewOperation};
 use serde_json::{Value, json};
 
 use crate::consumers::{Consumer, append_all, indexes, workers};
+use crate::raftctl_deliver::{deliver, stop};
 use crate::situations;
 
 const SUBJECT: &str = "users/\u{202e}7\u{2028}";
@@ -283,6 +284,92 @@ async fn a_hung_handler_is_found_and_its_lease_is_ended_by_force() {
 }
 
 #[test_support::test]
+async fn a_subject_is_explained_from_its_failure_through_a_pause_to_its_redelivery() {
+    let (cluster, consumer) = workers::start(json!({"prefixes": ["orders/"]})).await;
+    let says = async |line: &str, words: &[&str]| {
+        raftctl(&cluster, line).await.expect(0, words);
+    };
+    let explains = async |subject: &str, code: i32, words: &[&str]| {
+        let line = format!("explain --subject {subject} --timeout 30s");
+        // On a busy host, the cluster may have a finding of its own for a moment.
+        eventually(&line, async || {
+            let finished = raftctl(&cluster, &line).await;
+            let text = finished.text();
+            let is_expected = finished.code == code && words.iter().all(|word| text.contains(word));
+            is_expected.then_some(()).ok_or(text)
+        })
+        .await;
+    };
+    explains("users/1", 0, &["has no operations", "No consumer"]).await;
+    append_all(&consumer.http, ["orders/42", "orders/42"]).await;
+    explains("orders/42", 1, &["'orders/42' is 2", "No worker pulls"]).await;
+
+    let worker = consumer.as_worker("pod-1");
+    let lease = worker.lease("").await;
+    explains("orders/42", 0, &["Operation 1 is with worker pod-1"]).await;
+    says("consumer pause c", &["paused"]).await;
+    assert!(
+        worker
+            .end(&lease, json!({"action": "park", "error": ERROR}))
+            .await
+    );
+    says("consumer add c --max-attempts 9", &["paused"]).await;
+    let retry = "consumer retry c --subject orders/42";
+    let resume = "consumer resume c";
+    explains(
+        "orders/42",
+        1,
+        &["c: parked", r"Error: \x1B[2J", "pod-1", retry, resume],
+    )
+    .await;
+    explains("orders/43", 0, &["c: done"]).await;
+    let report = json(&cluster, "explain --subject orders/42 --timeout 30s").await;
+    assert_eq!(report["operations"]["last"]["index"], 2);
+    assert_eq!(report["consumers"][0]["queue"]["error"], ERROR);
+    assert_eq!(report["consumers"][0]["causes"][1]["kind"], "paused");
+    says("consumer list", &[resume]).await;
+    says(retry, &["Retrying 1 queue"]).await;
+    says(resume, &["was resumed"]).await;
+    assert_eq!(worker.consume(2).await, [1, 2]);
+    explains("orders/42", 0, &["c: done"]).await;
+
+    says("consumer redeliver c --subject orders/42 --from 2", &["again"]).await;
+    assert_eq!(worker.consume(1).await, [2]);
+}
+
+#[test_support::test]
+async fn scheduled_operations_are_shown_and_are_no_problem() {
+    let cluster = Cluster::start(Options::quick().of(1).with_node_flags(&["--allow-erasure"])).await;
+    let consumer = Consumer::at(&cluster, 1, "c");
+    let says = async |line: &str, words: &[&str]| {
+        raftctl(&cluster, line).await.expect(0, words);
+    };
+    says("consumer add c --start first --delay 400d", &[]).await;
+    append_all(&consumer.http, ["a", "b"]).await;
+    consumer.wait_for(json!({"scheduled": 2, "pending": 0})).await;
+    says(
+        "consumer show c",
+        &[" 400d\n", "2 operations scheduled", "Next due:"],
+    )
+    .await;
+    says("consumer list", &["delay 400d", "2 operations scheduled"]).await;
+    says("erase --subject a --dry-run", &["c has not finished 1 of them"]).await;
+    let report = json(&cluster, "explain --timeout 30s").await;
+    assert_eq!(report["consumers"][0]["problems"], json!([]));
+    let report = json(&cluster, "explain --subject b --timeout 30s").await;
+    assert_eq!(report["consumers"][0]["causes"][0]["kind"], "scheduled");
+
+    raftctl(&cluster, "deliver c --delay 1ms -- true")
+        .await
+        .expect(3, &["--update"]);
+    let mut worker = deliver(&cluster, "c --delay 1ms --update -- true");
+    consumer
+        .wait_for(json!({"delay": "1ms", "scheduled": 0, "pending": 0}))
+        .await;
+    stop(&mut worker).await;
+}
+
+#[test_support::test]
 async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
     let release = Released::unpack(Version::V0_3);
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
@@ -297,7 +384,19 @@ async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
     })
     .await;
     let add = "consumer add c --start first --lease-timeout 1h --attempt-timeout 1m";
-    raftctl(&cluster, add).await.expect(3, &["no attempt timeout"]);
+    raftctl(&cluster, add)
+        .await
+        .expect(3, &["not taken attempt_timeout"]);
+    for line in ["consumer add c --delay 7d", "deliver c --delay 7d -- true"] {
+        raftctl(&cluster, line)
+            .await
+            .expect(3, &["not taken delay", "start no worker"]);
+    }
+    let report = json(&cluster, "explain --subject a --timeout 30s").await;
+    assert!(
+        report["consumers"].is_null() && report["notes"].to_string().contains("upgrade all members"),
+        "{report}"
+    );
     let consumer = Consumer::at(&cluster, 1, "c");
     consumer.http.append("a", "x").await;
     consumer.lease("").await;

@@ -84,6 +84,33 @@ pub(super) enum ConsumerCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Give the workers of a consumer no new leases, until `resume`
+    ///
+    /// Running leases finish, and workers stay connected. The pause outlasts restarts of workers and members, and does not hold back
+    /// retention.
+    Pause {
+        /// Name of the consumer
+        name: String,
+    },
+    /// End the pause of a consumer
+    Resume {
+        /// Name of the consumer
+        name: String,
+    },
+    /// Deliver the operations of one subject again
+    ///
+    /// They come in order, once a running lease of the subject has ended. No operation is skipped, and other subjects repeat nothing. A
+    /// consumer with --order log needs `reset` instead.
+    Redeliver {
+        /// Name of the consumer
+        name: String,
+        /// The subject; '' for the operations without one
+        #[arg(long, value_name = "SUBJECT")]
+        subject: String,
+        /// The index from which its operations come again; at most the position of the consumer
+        #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+        from: u64,
+    },
     /// Let a consumer begin again at another operation
     ///
     /// It forgets its queues and leases. An earlier start repeats operations, and a later one skips those that are pending.
@@ -118,7 +145,7 @@ pub(super) struct AddArgs {
     max_attempts: Option<u32>,
     /// Fail an attempt that has made no progress for this long, instead of extending its lease; 0s for no limit [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = attempt_timeout)]
-    pub(super) attempt_timeout: Option<Duration>,
+    attempt_timeout: Option<Duration>,
     /// The client that may use the consumer, as `get` shows it as a submitter; another than you needs the permission admin [default: you]
     #[arg(long, value_name = "IDENTITY")]
     owner: Option<String>,
@@ -208,6 +235,10 @@ mod tests {
             ("drop 7", false),
             ("drop m 0", false),
             ("reset m", false),
+            ("redeliver m --subject= --from 1", true),
+            ("redeliver m --subject a --from 0", false),
+            ("redeliver m --subject a", false),
+            ("redeliver m --from 1", false),
             ("delete", false),
             ("add m --prefix=", false),
             ("add m --all-subjects --prefix a", false),

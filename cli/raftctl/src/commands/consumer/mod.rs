@@ -18,7 +18,7 @@ use crate::{
     consumers,
     failure::Failure,
     output::{Format, Output},
-    text::count,
+    text::{count, quote},
 };
 
 pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(), Failure> {
@@ -88,6 +88,28 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
             };
             print_count(format, queues, line)
         }
+        ConsumerCommand::Pause { name } => {
+            let consumer = client.pause_consumer(name).await?;
+            print_consumer(format, &consumer, || {
+                render::changed("gives no new leases", &consumer)
+            })
+        }
+        ConsumerCommand::Resume { name } => {
+            let consumer = client.resume_consumer(name).await?;
+            print_consumer(format, &consumer, || render::changed("was resumed", &consumer))
+        }
+        ConsumerCommand::Redeliver { name, subject, from } => {
+            let operations = format!(
+                "the operations of {} from index {from} on",
+                quote(subject.as_bytes())
+            );
+            let queues = client.redeliver(&name, subject, from).await?;
+            let line = match queues {
+                0 => format!("Consumer {name} has {operations} still to deliver"),
+                _ => format!("Consumer {name} delivers {operations} again"),
+            };
+            print_count(format, queues, line)
+        }
         ConsumerCommand::Reset { name, start } => {
             let consumer = client.reset_consumer(name, start).await?;
             print_consumer(format, &consumer, || render::changed("was reset", &consumer))
@@ -137,19 +159,6 @@ async fn add(client: &Client, format: Format, arguments: &AddArgs) -> Result<(),
     let answer = client.declare_consumer(request).await;
     let answer = answer.map_err(|error| arguments.declaration.failure(error))?;
     let consumer = answer.consumer.unwrap_or_default();
-    let settings = consumer.settings.as_ref();
-    let knows_attempt_timeout = settings.is_some_and(|it| it.attempt_timeout_milliseconds.is_some());
-    if arguments
-        .attempt_timeout
-        .is_some_and(|timeout| !timeout.is_zero())
-        && !knows_attempt_timeout
-    {
-        return Err(Failure::refused(format!(
-            "consumer {} has the other given settings, but no attempt timeout, which the leader's version does not know: upgrade all \
-             members, and repeat the command at feature level 5",
-            consumer.name
-        )));
-    }
     let event = match (answer.created, has_start) {
         (true, _) => "was created",
         (false, true) => "exists, so --start was ignored, and has the other given settings",

@@ -11,6 +11,8 @@ use crate::{
     text::{count, printable},
 };
 
+const MILLISECONDS_PER_DAY: u64 = 86_400_000;
+
 pub(super) fn consumers(all: &[ObservedConsumer]) -> String {
     let row = |observed: &ObservedConsumer| {
         let status = observed.status();
@@ -43,10 +45,39 @@ pub(super) fn consumers(all: &[ObservedConsumer]) -> String {
 /// The lines about a consumer below the table of all.
 pub(super) fn notes(observed: &ObservedConsumer) -> Vec<String> {
     let unparked = unparked(observed).map(|operations| format!("{operations} pending outside parked queues"));
-    let lines = unparked.into_iter().chain(consumer_causes::lines(observed));
-    lines
-        .map(|line| format!("Consumer {}: {line}", observed.consumer.name))
-        .collect()
+    let name = &observed.consumer.name;
+    let paused = observed
+        .status()
+        .paused
+        .then(|| format!("paused until `raftctl consumer resume {name}`"));
+    let delay = delay(observed).map(|delay| format!("delay {delay}"));
+    let own = [paused, delay, observed.scheduled(), unparked];
+    let lines = own.into_iter().flatten().chain(consumer_causes::lines(observed));
+    lines.map(|line| format!("Consumer {name}: {line}")).collect()
+}
+
+/// The delay, if there is one, with the shorter one that an update has requested.
+fn delay(observed: &ObservedConsumer) -> Option<String> {
+    let settings = observed.consumer.settings.as_ref()?;
+    let delay = duration(settings.delay_milliseconds.filter(|delay| *delay > 0)?);
+    Some(match observed.status().requested_delay_milliseconds {
+        Some(requested) => format!(
+            "{delay}; the requested {} applies once no worker has had a longer delay for ten minutes",
+            duration(requested)
+        ),
+        None => delay,
+    })
+}
+
+/// The largest unit is the day, because the months and years of humantime are no whole numbers of days.
+fn duration(milliseconds: u64) -> String {
+    let rest = Duration::from_millis(milliseconds % MILLISECONDS_PER_DAY);
+    let rest_text = humantime::format_duration(rest);
+    match milliseconds / MILLISECONDS_PER_DAY {
+        0 => rest_text.to_string(),
+        days if rest.is_zero() => format!("{days}d"),
+        days => format!("{days}d {rest_text}"),
+    }
 }
 
 /// The pending operations outside parked queues, if there are such queues.
@@ -112,7 +143,6 @@ fn last_column(queue: &Queue) -> String {
 /// The settings, the status, and a paragraph for each finding.
 pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let settings = observed.consumer.settings.clone().unwrap_or_default();
-    let duration = |milliseconds| humantime::format_duration(Duration::from_millis(milliseconds)).to_string();
     let order = match settings.order() {
         ConsumerOrder::Log => "log",
         ConsumerOrder::Subject | ConsumerOrder::Unspecified => "subject",
@@ -140,6 +170,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
             "Attempt timeout",
             attempt_timeout.map_or("no limit".to_owned(), duration),
         ),
+        ("Delay", delay(observed).unwrap_or_else(|| "none".to_owned())),
         ("Owner", or_dash(settings.owner())),
         ("Position", observed.status().position.to_string()),
         ("Status", observed.summary()),
@@ -151,6 +182,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     ]
     .concat();
     let further = [
+        attributes::time(observed.status().next_due_time_micros).map(|time| ("Next due", time)),
         unparked(observed).map(|operations| ("Not parked", operations)),
         consumer_causes::longest_lease(observed).map(|lease| ("Longest lease", lease)),
     ];

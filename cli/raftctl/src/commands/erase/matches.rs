@@ -163,7 +163,7 @@ impl Counter {
     }
 }
 
-/// The operations that a consumer has not finished.
+/// The operations that a consumer has not finished, whether they are pending or scheduled.
 struct Backlog {
     consumer: String,
     filter: ConsumerFilter,

@@ -1,4 +1,4 @@
-//! Reads subjects and events for the view of events.
+//! Reads subjects, events and the progress of consumers for the view of events.
 
 mod groups;
 
@@ -7,14 +7,23 @@ use std::time::Duration;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use raftlog_application::attributes::check_subject;
-use raftlog_client::{Error, LoggedOperation, OperationLog, Options, Selection, SubjectQuery};
+use raftlog_client::{Client, Error, LoggedOperation, OperationLog, Options, Selection, SubjectQuery};
 use raftlog_console::events::{
-    Event, Events, Filter, Format, History, HistoryQuery, Subjects, SubjectsQuery, Unreadable,
+    Cause, ConsumerProgress, Event, Events, Filter, Format, History, HistoryQuery, Subjects, SubjectsQuery,
+    Unreadable,
 };
+use raftlog_health::ObservedConsumer;
 use raftlog_proto::reason;
 
 use super::operations;
-use crate::{attributes, common::Common, failure::Failure};
+use crate::{
+    attributes,
+    common::Common,
+    consumers::{self, Wanted},
+    failure::Failure,
+    kept::of_kept,
+    subject_progress::Progress,
+};
 use groups::Groups;
 
 /// Number of events in a page. The view keeps as many while it follows the log.
@@ -23,10 +32,11 @@ const EVENTS_MAX: usize = 25;
 const START_BYTES_MAX: usize = 4 << 10;
 /// Time limit for a read that makes no progress.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Retention may drop more while a read starts again at the first index that was kept.
-const RESTARTS_MAX: usize = 3;
 
-pub(super) struct Reader(OperationLog);
+pub(super) struct Reader {
+    log: OperationLog,
+    client: Client,
+}
 
 impl Reader {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
@@ -36,7 +46,10 @@ impl Reader {
         };
         let given = common.replicators.as_ref().map(|given| given.to_vec());
         let endpoints = given.unwrap_or_else(|| common.endpoints.to_vec());
-        Ok(Self(common.log_of(endpoints, options)?))
+        Ok(Self {
+            log: common.log_of(endpoints, options)?,
+            client: common.client_within(TIMEOUT)?,
+        })
     }
 
     async fn list(&self, query: &SubjectsQuery, from: u64) -> Result<Subjects, Error> {
@@ -44,7 +57,7 @@ impl Reader {
         let mut request = SubjectQuery::new().prefix(&query.prefix).from_index(from);
         // A large group takes one call.
         for _ in 0..groups::ENTRIES_MAX {
-            let page = self.0.subjects(request.after(groups.after())).await?;
+            let page = self.log.subjects(request.after(groups.after())).await?;
             if !page.subjects.into_iter().all(|listed| groups.add(listed)) {
                 break;
             }
@@ -79,7 +92,7 @@ impl Reader {
         } else {
             selection.last(count)
         };
-        let mut read = self.0.read_selected(selection.allow_stale(is_stale));
+        let mut read = self.log.read_selected(selection.allow_stale(is_stale));
         // Only one batch at a time is in memory with all of its data.
         while let Some(batch) = read.next().await? {
             history.events.extend(batch.operations.into_iter().map(event));
@@ -129,9 +142,20 @@ impl Events for Reader {
         Ok(History { kept_from, ..history })
     }
 
+    async fn progress(&self, subject: &str) -> Result<Vec<ConsumerProgress>, Unreadable> {
+        admit(&[subject])?;
+        let listed = consumers::list(&self.client, Wanted::OfSubject(subject)).await;
+        let all = listed.map_err(unreadable)?;
+        Ok(all.iter().map(|observed| progress(observed, subject)).collect())
+    }
+
     async fn data(&self, index: u64) -> Result<Bytes, Unreadable> {
         admit(&[])?;
-        let read = |freshness| self.0.read(index, index, freshness == Freshness::Stale).collect();
+        let read = |freshness| {
+            self.log
+                .read(index, index, freshness == Freshness::Stale)
+                .collect()
+        };
         // A replicator that lags behind may not know that the event is erased.
         let read = match read(Freshness::Linearizable).await {
             Err(Error::Failed(_)) => read(Freshness::Stale).await,
@@ -150,21 +174,6 @@ fn admit(texts: &[&str]) -> Result<(), Unreadable> {
     }
     let checked = texts.iter().try_for_each(|text| check_subject(text));
     checked.map_err(|invalid| Unreadable::Invalid(invalid.to_string()))
-}
-
-/// Reads from an index on, or from the first that is kept. Also returns the latter if the read has needed it.
-async fn of_kept<T, F>(from: u64, read: impl Fn(u64) -> F) -> Result<(T, Option<u64>), Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    let mut kept_from = None;
-    for _ in 0..RESTARTS_MAX {
-        match read(kept_from.unwrap_or(from)).await {
-            Err(Error::NoLongerHeld { first_index, .. }) => kept_from = Some(first_index),
-            answer => return Ok((answer?, kept_from)),
-        }
-    }
-    Ok((read(kept_from.unwrap_or(from)).await?, kept_from))
 }
 
 fn unreadable(error: Error) -> Unreadable {
@@ -193,5 +202,22 @@ fn event(operation: LoggedOperation) -> Event {
         submitter: operation.submitter,
         headers: operation.headers,
         erased: operation.erased,
+    }
+}
+
+fn progress(observed: &ObservedConsumer, subject: &str) -> ConsumerProgress {
+    let progress = Progress::of(observed, subject);
+    let is_held_up = progress.problem().is_some();
+    let causes = progress.causes.into_iter().map(|cause| Cause {
+        text: cause.text,
+        next: cause.next,
+    });
+    ConsumerProgress {
+        name: observed.consumer.name.clone(),
+        state: progress.state,
+        summary: progress.summary,
+        error: progress.error,
+        causes: causes.collect(),
+        is_held_up,
     }
 }

@@ -1,4 +1,6 @@
-//! `explain`: prints the diagnosis of a cluster, and where an operation is.
+//! `explain`: prints the diagnosis of a cluster, and where an operation or a subject is.
+
+mod subject;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,7 +17,7 @@ use crate::{
     common::Common,
     consumers,
     failure::Failure,
-    flags::duration,
+    flags::{self, duration},
     location::{Location, dead_letters, locate},
     output::Output,
     parking, replicators,
@@ -27,6 +29,9 @@ pub(crate) struct ExplainArgs {
     /// Index of an operation to find
     #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     index: Option<u64>,
+    /// Show the last operation of this subject, and how far each consumer is with it
+    #[arg(long, value_name = "SUBJECT", conflicts_with_all = ["index", "dead_letters"], value_parser = flags::subject)]
+    subject: Option<String>,
     /// Data directory of a replicator on this host, to look for the operation among those that it gave up
     #[arg(long, value_name = "DIRECTORY", requires = "index")]
     dead_letters: Option<PathBuf>,
@@ -51,13 +56,17 @@ struct Explanation {
 }
 
 /// Follows the state of an operation, which readers could take for its delivery.
-const NOT_ABOUT_CONSUMERS: &str = "That does not say whether a consumer has finished it.";
+const NOT_ABOUT_CONSUMERS: &str =
+    "That does not say whether a consumer has finished it: see `raftctl explain --subject SUBJECT`.";
 
 /// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
 pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), Failure> {
     let nodes = Survey::new(common, arguments.timeout)?.nodes().await;
+    if let Some(subject) = &arguments.subject {
+        return Box::pin(subject::run(common, &nodes, subject, arguments.timeout)).await;
+    }
     let situation = Situation::new(&nodes);
-    let consumers = consumers::check(common, &nodes, arguments.timeout).await;
+    let consumers = consumers::check(common, &nodes, consumers::Wanted::All, arguments.timeout).await;
     let operation = match arguments.index {
         None => None,
         Some(index) => {

@@ -1,0 +1,203 @@
+//! `explain --subject`: prints the last operation of a subject, and how far each consumer is with it.
+
+use std::time::Duration;
+
+use raftlog_client::{Options, Selection};
+use raftlog_health::{Finding, Observation, Situation, findings};
+use raftlog_http_api::ConsumerJson;
+use serde::Serialize;
+
+use crate::{
+    advice,
+    attributes::Attributes,
+    common::Common,
+    consumers::{self, Wanted},
+    failure::Failure,
+    kept::of_kept,
+    output::Output,
+    replicators,
+    subject_progress::Progress,
+    text::{printable, quote},
+};
+
+const NO_CONSUMER: &str = "No consumer that you may view has this subject in its filter.\n  Next: `raftctl consumer list` shows the \
+                           consumers, and `raftctl consumer show NAME` the filter of one.";
+
+#[derive(Serialize)]
+struct Explanation<'a> {
+    subject: &'a str,
+    /// `None` if the log could not be read.
+    operations: Option<Operations>,
+    /// `None` if they were not checked.
+    consumers: Option<Vec<Report<'a>>>,
+    /// The problems of the cluster. Those of consumers count only as causes, if they hold up this subject.
+    findings: Vec<Finding>,
+    /// Lines that say what was not checked.
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Operations {
+    last: Option<Operation>,
+    /// The first index that is kept, if the search has ended there.
+    kept_from: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Operation {
+    index: u64,
+    #[serde(flatten)]
+    attributes: Attributes,
+}
+
+/// The object of the HTTP API, and what follows from it.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    consumer: ConsumerJson<'a>,
+    #[serde(flatten)]
+    progress: Progress,
+}
+
+/// Fails if the subject is held up, if the cluster has a problem, or if a part of the answer is missing.
+pub(super) async fn run(
+    common: &Common,
+    nodes: &[Observation],
+    subject: &str,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let mut notes = Vec::new();
+    // The log is read first, so that a consumer which is done has also done the operation that is shown.
+    let operations = match operations(common, subject, timeout).await {
+        Ok(operations) => Some(operations),
+        Err(Failure::Exit { message, .. }) => {
+            notes.push(format!("Operations were not checked: {message}"));
+            None
+        }
+        Err(closed @ Failure::OutputClosed) => return Err(closed),
+    };
+    let view = consumers::check(common, nodes, Wanted::OfSubject(subject), timeout).await;
+    notes.extend(view.note());
+    let consumers = view.checked().map(|all| {
+        let reports = all.iter().map(|observed| Report {
+            consumer: ConsumerJson(&observed.consumer),
+            progress: Progress::of(observed, subject),
+        });
+        reports.collect()
+    });
+    let explanation = Explanation {
+        subject,
+        operations,
+        consumers,
+        findings: findings(&Situation::new(nodes), advice::IN_FINDINGS),
+        notes,
+    };
+    Output::stdout().result(
+        common.output,
+        &explanation,
+        || explanation.render(),
+        || explanation.raw(),
+    )?;
+    match explanation.problem() {
+        None => Ok(()),
+        Some(problem) => Err(Failure::failed(problem)),
+    }
+}
+
+async fn operations(common: &Common, subject: &str, timeout: Duration) -> Result<Operations, Failure> {
+    // A refused call would be a line in the audit log.
+    if common.lacks_read {
+        return Err(Failure::failed("that needs the permission read"));
+    }
+    let options = Options {
+        timeout,
+        ..Options::default()
+    };
+    let log = common.log_of(replicators::find_any(common, timeout).await?, options)?;
+    let read = |from| {
+        let selection = Selection::new().subject(subject).from_index(from).last(1);
+        log.read_selected(selection).collect()
+    };
+    let (mut found, kept_from) = of_kept(1, read).await?;
+    let last = found.operations.pop().map(|operation| Operation {
+        index: operation.index,
+        attributes: Attributes::of(&operation),
+    });
+    Ok(Operations { last, kept_from })
+}
+
+impl Explanation<'_> {
+    fn reports(&self) -> &[Report<'_>] {
+        self.consumers.as_deref().unwrap_or_default()
+    }
+
+    fn render(&self) -> String {
+        let mut paragraphs = Vec::new();
+        paragraphs.extend(self.operations.as_ref().map(|found| found.render(self.subject)));
+        paragraphs.extend(self.reports().iter().map(Report::render));
+        if self.consumers.as_ref().is_some_and(Vec::is_empty) {
+            paragraphs.push(NO_CONSUMER.to_owned());
+        }
+        paragraphs.extend(self.findings.iter().map(Finding::render));
+        paragraphs.extend(self.notes.iter().map(|note| format!("{note}.")));
+        paragraphs.join("\n\n")
+    }
+
+    /// The name and the state of each consumer.
+    fn raw(&self) -> String {
+        let line = |report: &Report<'_>| format!("{} {}\n", report.consumer.0.name, report.progress.state);
+        self.reports().iter().map(line).collect()
+    }
+
+    fn problem(&self) -> Option<String> {
+        let of_consumer = self.reports().iter().find_map(|report| {
+            let cause = report.progress.problem()?;
+            let name = &report.consumer.0.name;
+            Some(format!("consumer {name} holds the subject up: {}", cause.next))
+        });
+        let finding = self.findings.first();
+        let of_cluster = finding.map(|first| format!("{}; {}", first.cause, first.next));
+        of_consumer.or(of_cluster).or_else(|| self.notes.first().cloned())
+    }
+}
+
+impl Operations {
+    fn render(&self, subject: &str) -> String {
+        let subject = quote(subject.as_bytes());
+        match (&self.last, self.kept_from) {
+            (Some(last), _) => format!(
+                "The last operation of subject {subject} is {}.\n  It has {}.",
+                last.index,
+                last.attributes.describe().unwrap_or_default()
+            ),
+            (None, Some(first)) => format!(
+                "Subject {subject} has no operations from index {first} on, where the history of the members begins.\n  Next: if the \
+                 cluster has an archive, look for earlier ones with `raftctl archive read --from URL`."
+            ),
+            (None, None) => format!(
+                "Subject {subject} has no operations.\n  Next: check its spelling with `raftctl subjects`, and the service that should \
+                 have appended them."
+            ),
+        }
+    }
+}
+
+impl Report<'_> {
+    fn render(&self) -> String {
+        let Progress {
+            state,
+            summary,
+            error,
+            causes,
+        } = &self.progress;
+        let mut lines = vec![format!("Consumer {}: {state}. {summary}.", self.consumer.0.name)];
+        if !error.is_empty() {
+            lines.push(format!("Error: {}", printable(error.as_bytes())));
+        }
+        for cause in causes {
+            lines.push(format!("{}.", cause.text));
+            lines.push(format!("Next: {}.", cause.next));
+        }
+        lines.join("\n  ")
+    }
+}

@@ -1,0 +1,144 @@
+//! The causes for which a subject waits.
+
+use raftlog_health::ObservedConsumer;
+use raftlog_proto::v1::{
+    Consumer, ConsumerCauses, ConsumerFilter, ConsumerOrder, ConsumerSettings, ConsumerStall, ConsumerStatus,
+    Queue, SubjectProgress,
+    SubjectState::{self, Behind, Done, Leased, Parked, Ready, Scheduled, Waiting},
+};
+use serde_json::json;
+
+use super::Progress;
+
+const HOUR_MICROS: u64 = 3_600_000_000;
+
+#[derive(Default)]
+struct Parts {
+    settings: ConsumerSettings,
+    status: ConsumerStatus,
+    causes: ConsumerCauses,
+    queue: SubjectProgress,
+}
+
+type Change = fn(&mut Parts);
+
+/// The progress of consumer `c`, whose workers pull, with operation 7.
+fn progress(subject: &str, state: SubjectState, change: Change) -> Progress {
+    let mut parts = Parts::default();
+    parts.status.waiting_pulls = 1;
+    parts.queue.index = 7;
+    parts.queue.set_state(state);
+    change(&mut parts);
+    let observed = ObservedConsumer {
+        consumer: Consumer {
+            name: "c".to_owned(),
+            settings: Some(parts.settings),
+            status: Some(parts.status),
+            causes: Some(parts.causes),
+            queue: Some(parts.queue),
+        },
+        parked: Vec::new(),
+        time_micros: HOUR_MICROS,
+    };
+    Progress::of(&observed, subject)
+}
+
+fn queue_of(subject: &str) -> Queue {
+    Queue {
+        subject: subject.to_owned(),
+        index: 3,
+        attempts: 1,
+        leased_since_micros: 1,
+        ..Queue::default()
+    }
+}
+
+fn prefix(text: &str) -> ConsumerFilter {
+    ConsumerFilter {
+        prefixes: vec![text.to_owned()],
+        ..ConsumerFilter::default()
+    }
+}
+
+#[test]
+fn only_the_causes_that_affect_the_subject_are_named() {
+    let pause: Change = |it| it.status.paused = true;
+    let stop_workers: Change = |it| it.status.waiting_pulls = 0;
+    let fill_table: Change = |it| it.status.set_stalled(ConsumerStall::TooManyQueues);
+    let block: Change = |it| {
+        it.settings.set_order(ConsumerOrder::Log);
+        it.causes.oldest_failing = Some(queue_of(""));
+    };
+    let rows: [(SubjectState, Change, &str, &str); 17] = [
+        (Done, pause, "", "before its start"),
+        (Parked, pause, "parked paused", "retry c --subject a/1`"),
+        (Behind, stop_workers, "no-workers", "start the"),
+        (Scheduled, stop_workers, "scheduled", "the delay"),
+        (
+            Scheduled,
+            |it| it.queue.due_time_micros = 3 * HOUR_MICROS,
+            "scheduled",
+            "until 1970-01-01T03:00:00.000000Z, which is in 2 hours",
+        ),
+        (Waiting, |it| it.queue.attempts = 2, "failing", "drop c 7"),
+        (Waiting, |_| (), "postponed", "end the wait"),
+        (Behind, fill_table, "stalled", "cannot open another queue"),
+        (Ready, fill_table, "backlog", "show c"),
+        (Behind, |it| it.queue.out_of_range = true, "stalled", "No member"),
+        (
+            Behind,
+            |it| it.status.set_stalled(ConsumerStall::OutOfRange),
+            "backlog",
+            "",
+        ),
+        (Behind, block, "blocked", "drop c 3"),
+        (
+            Behind,
+            |it| it.causes.oldest_failing = Some(queue_of("b")),
+            "backlog",
+            "",
+        ),
+        (
+            Behind,
+            |it| it.causes.unserved = Some(prefix("a/")),
+            "unserved",
+            "start a worker",
+        ),
+        (
+            Behind,
+            |it| it.causes.unserved = Some(prefix("b/")),
+            "backlog",
+            "",
+        ),
+        (
+            Leased,
+            |it| it.causes.longest_leased = Some(queue_of("a/1")),
+            "hung-handler",
+            "--force",
+        ),
+        (
+            Leased,
+            |it| it.causes.longest_leased = Some(queue_of("b")),
+            "",
+            "7 is with a worker",
+        ),
+    ];
+    for (state, change, expected, part) in rows {
+        let found = json!(progress("a/1", state, change));
+        let causes = found["causes"].as_array().unwrap().iter();
+        let kinds: Vec<&str> = causes.map(|cause| cause["kind"].as_str().unwrap()).collect();
+        assert_eq!(kinds.join(" "), expected, "{found}");
+        assert!(found.to_string().contains(part), "{found}");
+    }
+}
+
+#[test]
+fn a_command_has_no_subject_that_a_shell_would_interpret() {
+    for subject in ["a b", "$HOME", "a`b", "--all"] {
+        let found = progress(subject, Parked, |_| ());
+        assert!(
+            found.problem().unwrap().next.contains("--subject SUBJECT`"),
+            "{found:?}"
+        );
+    }
+}
