@@ -30,6 +30,8 @@ use super::resources::ComputeResources;
     printcolumn(name = "Pending", type_ = "integer", json_path = ".status.pending"),
     printcolumn(name = "Oldest", type_ = "date", json_path = ".status.oldestPendingTime"),
     printcolumn(name = "Parked", type_ = "integer", json_path = ".status.parked"),
+    printcolumn(name = "Scheduled", type_ = "integer", json_path = ".status.scheduled", priority = 1),
+    printcolumn(name = "Paused", type_ = "boolean", json_path = ".status.paused", priority = 1),
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 63").message(
@@ -98,6 +100,15 @@ pub struct RaftConsumerSpec {
     #[schemars(with = "String", length(max = 35), extend("format" = "date-time"))]
     pub start_time: Option<String>,
 
+    /// No operation is delivered before its time plus this delay, such as 30m or 7d; at most 400d. Without this field, the consumer keeps
+    /// the delay that it has: 0s removes it. It needs feature level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 10))]
+    #[x_kube(validation = Rule::new(DELAY).message(
+        "delay must be a whole number of ms, s, m, h or d, and at most 400d: write for example 90m or 7d"
+    ))]
+    pub delay: Option<String>,
+
     /// The endpoint, and the requests to it.
     pub http: ConsumerHttp,
 
@@ -117,6 +128,10 @@ const STAYS: &str = "self == oldSelf";
 const START_STAYS: &str = "(has(self.start) && self.start == 'First') == (has(oldSelf.start) && oldSelf.start == 'First') && \
                            (has(self.startIndex) ? self.startIndex : 0) == (has(oldSelf.startIndex) ? oldSelf.startIndex : 0) && \
                            has(self.startTime) == has(oldSelf.startTime) && (!has(self.startTime) || self.startTime == oldSelf.startTime)";
+
+/// The durations of CEL have no days.
+const DELAY: &str = "self.matches('^([0-9]{1,8}(ms|s|m)|[0-9]{1,4}h)$') ? duration(self) <= duration('9600h') : \
+                     self.matches('^([1-3]?[0-9]{1,2}|400)d$')";
 
 /// A subject has no control characters.
 const SUBJECT: &str = r"^[^\x00-\x1f\x7f]+$";
@@ -325,10 +340,10 @@ pub struct RaftConsumerStatus {
     /// Operations up to this index are delivered, except those that are left in open queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<i64>,
-    /// The number of operations that are not delivered, including those of parked queues.
+    /// The number of operations that are due and not delivered, including those of parked queues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<i64>,
-    /// The time of the oldest of them.
+    /// The time of the oldest of them, plus the delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_pending_time: Option<Time>,
     /// The number of queues that wait after a failed attempt.
@@ -337,6 +352,12 @@ pub struct RaftConsumerStatus {
     /// The number of queues that wait for a retry or a drop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parked: Option<i64>,
+    /// The number of operations that wait for the delay, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled: Option<i64>,
+    /// Present and true while the consumer is paused in the cluster. The operator never resumes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
     /// Ready, Degraded, Reconciling, Stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

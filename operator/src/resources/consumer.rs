@@ -180,6 +180,9 @@ fn url(consumer: &RaftConsumer) -> Value {
 
 /// The arguments of `raftctl deliver`. They give every setting of the consumer that the spec can have, because the cluster would keep the
 /// earlier value of an omitted one.
+///
+/// The delay is the exception: an older CRD prunes the field, and that must not make all scheduled operations due. It is a flag and no
+/// variable, so that an image which does not know it fails, instead of delivering early.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let spec = &consumer.spec;
     let http = &consumer.spec.http;
@@ -204,9 +207,10 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
         Order::Log => "log",
     };
     let backoff = &http.retry.backoff;
-    let others: [Flag; 8] = [
+    let others: [Flag; 9] = [
         ("order", Some(order.to_owned())),
         ("start", start(consumer)),
+        ("delay", spec.delay.clone()),
         ("parallel", http.parallel.map(|number| number.to_string())),
         ("batch", http.batch.map(|number| number.to_string())),
         ("attempt-timeout", Some(http.timeout.to_string())),
@@ -287,6 +291,8 @@ pub(crate) mod tests {
                 format!("--all-subjects --order=subject --start=first {defaults} --http-down-status=410 --http-down-status=302"),
             ),
             ("{startIndex: 7}", format!("--all-subjects --order=subject --start=7 {defaults}")),
+            ("{startIndex: 7, delay: 7d}", format!("--all-subjects --order=subject --start=7 --delay=7d {defaults}")),
+            ("{startIndex: 7, delay: 0s}", format!("--all-subjects --order=subject --start=7 --delay=0s {defaults}")),
             (
                 "{startTime: '2026-01-01T00:00:00+01:00', http: {signingSecretName: s, parallel: 2, batch: 3, timeout: 4s, \
                  retry: {maxAttempts: 5, backoff: {max: 6s}}}}",

@@ -20,6 +20,7 @@ use crate::text::excerpt;
 
 const READY: &str = "Ready";
 const DEGRADED: &str = "Degraded";
+const PAUSED: &str = "Paused";
 /// Failing queues are reported once an operation has been pending for this time: single failures are normal.
 const FAILING_SECONDS: u64 = 30;
 
@@ -44,7 +45,7 @@ pub(super) fn status(
     let of =
         |kind, is, obstacle: &Obstacle| ConditionState::new(kind, is, &obstacle.reason, &obstacle.message);
     let in_effect = |kind, is| match wanted {
-        0 => ConditionState::new(kind, is, "Paused", "spec.replicas is 0, so nothing is delivered"),
+        0 => ConditionState::new(kind, is, PAUSED, "spec.replicas is 0, so nothing is delivered"),
         _ => ConditionState::new(
             kind,
             is,
@@ -88,6 +89,9 @@ pub(super) fn status(
         oldest_pending_time: oldest.map(condition::whole_seconds).map(Time),
         waiting: figures.map(|figures| figures.waiting.into()),
         parked: figures.map(|figures| figures.parked.into()),
+        // An older CRD lacks these two fields, so a consumer that needs neither has neither.
+        scheduled: figures.and_then(|figures| figures.scheduled.filter(|count| *count > 0)?.try_into().ok()),
+        paused: figures.and_then(|figures| figures.paused.then_some(true)),
         conditions: condition::dated(conditions, &last.conditions, generation, now),
     }
 }
@@ -98,10 +102,11 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
     let namespace = consumer.namespace().unwrap_or_default();
     let name = name_in_cluster(consumer);
     let deployment = names::consumer(&consumer.name_any());
+    let raftctl = format!(
+        "kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl"
+    );
     let degraded = |reason, problem: &str| {
-        let message = format!(
-            "{problem}; run kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer queues {name} for the errors"
-        );
+        let message = format!("{problem}; run {raftctl} consumer queues {name} for the errors");
         ConditionState::new(DEGRADED, true, reason, message)
     };
     let stalled = report.and_then(|(_, figures)| figures.stalled.as_deref());
@@ -113,7 +118,7 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
         if consumer.spec.replicas == 0 {
             return ConditionState::unknown(
                 DEGRADED,
-                "Paused",
+                PAUSED,
                 "no pod runs that could report on the consumer",
             );
         }
@@ -130,7 +135,8 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
     let is_late = figures
         .oldest_pending_seconds
         .is_none_or(|age| age >= FAILING_SECONDS);
-    if has_work && status.endpoint == EndpointState::Down {
+    // During a pause, no attempt could show that the endpoint has recovered.
+    if has_work && !figures.paused && status.endpoint == EndpointState::Down {
         degraded(
             "EndpointDown",
             &format!("the endpoint is down{cause}, and deliveries go on when it returns"),
@@ -147,6 +153,11 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
             "QueuesParked",
             &format!("{parked} {queues} parked until a retry or a drop, and other subjects go on"),
         )
+    } else if figures.paused {
+        let message = format!(
+            "the consumer is paused, so nothing is delivered; to go on, run {raftctl} consumer resume {name}"
+        );
+        ConditionState::new(DEGRADED, false, PAUSED, message)
     } else if is_failing && is_late {
         degraded(
             "QueuesFailing",
@@ -178,6 +189,8 @@ pub(super) fn refused(
         oldest_pending_time: None,
         waiting: None,
         parked: None,
+        scheduled: None,
+        paused: None,
         conditions: condition::dated(conditions, &last.conditions, generation, now),
         ..last.clone()
     }
@@ -199,8 +212,8 @@ pub(super) fn events<'a>(
         with_status(status, kind, "True")
             .filter(|now| before.is_none_or(|before| before.reason != now.reason))
     };
-    let recovered =
-        with_status(status, DEGRADED, "False").filter(|_| with_status(last, DEGRADED, "True").is_some());
+    let recovered = with_status(status, DEGRADED, "False")
+        .filter(|now| now.reason != PAUSED && with_status(last, DEGRADED, "True").is_some());
     [
         news(READY).map(|ready| (EventType::Normal, ready.reason.as_str(), ready.message.as_str())),
         news(DEGRADED).map(|degraded| {

@@ -397,6 +397,24 @@ fn failing_deliveries_set_only_degraded() {
 }
 
 #[test]
+fn a_paused_consumer_is_neither_degraded_nor_recovered() {
+    let mut world = World::new("{delay: 30m}");
+    world.figures().pending = Some(10);
+    world.figures().failing = 10;
+    world.figures().scheduled = Some(5);
+    world.says().endpoint = EndpointState::Down;
+    let down = world.status(true);
+    world.figures().paused = true;
+    let paused = world.status(true);
+    let (conditions, degraded) = summary(&paused);
+    assert_eq!(conditions, "Ready");
+    assert!(degraded.ends_with("consumer resume billing.hook"), "{degraded}");
+    assert_eq!(paused.paused, Some(true));
+    assert_eq!(paused.scheduled, Some(5));
+    assert!(status::events(&down, &paused).is_empty());
+}
+
+#[test]
 fn the_status_has_the_figures_and_each_change_has_one_event() {
     let mut world = World::new("{}");
     let fine = world.status(false);

@@ -82,6 +82,7 @@ fn shown_by(problem: Problem) -> ShownBy {
         Problem::ConsumerOutOfRange
         | Problem::ConsumerTooManyQueues
         | Problem::ConsumerNearRetention
+        | Problem::ConsumerPaused
         | Problem::ConsumerWithoutWorkers
         | Problem::ConsumerParked
         | Problem::ConsumerFailing

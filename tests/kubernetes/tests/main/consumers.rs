@@ -478,11 +478,21 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     team.kubectl(&["scale", "raftconsumer/hook", "--replicas=0"]);
     team.until("Ready", true, "Paused");
     submit("orders/1", "paused");
+    let refusal = team.try_patch(&json!({"delay": "401d"})).unwrap_err();
+    assert!(refusal.contains("at most 400d"), "{refusal}");
+    team.try_patch(&json!({"delay": "1s"})).unwrap();
     let http = json!({"url": null, "urlSecretName": "hook"});
     team.try_patch(&json!({"replicas": 2, "prefixes": ["orders/", "refunds/"], "http": http}))
         .unwrap();
     team.until("Ready", true, "Running");
     assert_eq!(team.object().unwrap()["status"]["ready"], "2/2");
+    team.raftctl(&["consumer", "pause", &team.consumer()]).unwrap();
+    expect("Degraded", false, "Paused", "consumer resume");
+    assert_eq!(team.object().unwrap()["status"]["paused"], true);
+    let resumed = team
+        .raftctl(&["consumer", "resume", &team.consumer(), "--output=json"])
+        .unwrap();
+    assert!(resumed.contains(r#""delay":"1s""#), "{resumed}");
     until_taken(&team, &submit("refunds/1", "another-prefix"));
     let workers = team.workers();
 
