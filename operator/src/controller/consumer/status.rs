@@ -102,11 +102,10 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
     let namespace = consumer.namespace().unwrap_or_default();
     let name = name_in_cluster(consumer);
     let deployment = names::consumer(&consumer.name_any());
-    let raftctl = format!(
-        "kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl"
-    );
     let degraded = |reason, problem: &str| {
-        let message = format!("{problem}; run {raftctl} consumer queues {name} for the errors");
+        let message = format!(
+            "{problem}; run kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer queues {name} for the errors"
+        );
         ConditionState::new(DEGRADED, true, reason, message)
     };
     let stalled = report.and_then(|(_, figures)| figures.stalled.as_deref());
@@ -155,7 +154,8 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
         )
     } else if figures.paused {
         let message = format!(
-            "the consumer is paused, so nothing is delivered; to go on, run {raftctl} consumer resume {name}"
+            "the consumer is paused, so nothing is delivered; to go on, run \
+             kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer resume {name}"
         );
         ConditionState::new(DEGRADED, false, PAUSED, message)
     } else if is_failing && is_late {
