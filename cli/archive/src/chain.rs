@@ -198,19 +198,25 @@ impl Chain {
     }
 
     /// The next segment of the operations that wait, if any, for a cluster that has committed this feature level.
-    pub fn segment(&self, level: FeatureLevel) -> Option<Object> {
+    pub fn segment(&self, level: FeatureLevel) -> Result<Option<Object>, Error> {
         let operations = self.writable();
-        let last = operations.last()?.position;
+        let Some(last) = operations.last().map(|operation| operation.position) else {
+            return Ok(None);
+        };
         let bytes = if level >= FeatureLevel::CHUNKS || operations.iter().any(|operation| operation.is_erased)
         {
             segment::encode_compressed(self.cluster, self.end, operations)
         } else {
             segment::encode(self.cluster, self.end, operations)
         };
-        Some(self.object(
-            last,
-            bytes.expect("the operations are checked, and fit into a segment"),
-        ))
+        let bytes = bytes.ok_or_else(|| {
+            Error::lasting(format!(
+                "operations {} to {} cannot be encoded as a segment: check the log with 'raftctl verify'",
+                self.end.index + 1,
+                last.index
+            ))
+        })?;
+        Ok(Some(self.object(last, bytes)))
     }
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
@@ -307,7 +313,7 @@ mod tests {
     fn chain_continues_after_any_object_that_took_its_next_name() {
         let start = ArchivePosition::default();
         let log = operations(start, 10, 0);
-        let written = |count: usize| head(&chain(start, &log[..count]).segment(LEVEL).unwrap());
+        let written = |count: usize| head(&chain(start, &log[..count]).segment(LEVEL).unwrap().unwrap());
         let gap = head(&chain(start, &[]).gap(log[6].position, 0).unwrap());
         for (name, found, end, waiting) in [
             ("its own segment, after a lost response", written(5), 5, 0),
@@ -323,7 +329,7 @@ mod tests {
             for operation in &log[3..] {
                 chain.take(operation.clone(), Duration::ZERO).unwrap();
             }
-            let next = chain.segment(LEVEL).unwrap();
+            let next = chain.segment(LEVEL).unwrap().unwrap();
             assert_eq!(next.name.first, end as u64 + 1, "{name}");
             assert_eq!(head(&next).after, log[9].position, "{name}");
         }
@@ -335,20 +341,23 @@ mod tests {
         let plain = operations(start, 20, 0);
         let mut log = plain.clone();
         add_attributes(&mut log, 8);
-        let own = head(&chain(start, &log[..14]).segment(LEVEL).unwrap());
+        let own = head(&chain(start, &log[..14]).segment(LEVEL).unwrap().unwrap());
         assert_eq!((own.format, own.after), (Format::Plain, log[6].position));
         // An archiver of an earlier version may be faster, and write past the first operation with attributes.
-        let released = |count: usize| head(&chain(start, &plain[..count]).segment(LEVEL).unwrap());
+        let released = |count: usize| head(&chain(start, &plain[..count]).segment(LEVEL).unwrap().unwrap());
         for found in [own, released(10), released(20)] {
             let mut chain = chain(start, &log[..14]);
             chain.advance(&found, 0).unwrap();
-            let next = chain.segment(LEVEL).unwrap();
+            let next = chain.segment(LEVEL).unwrap().unwrap();
             assert_eq!((next.name.format, next.name.first), (Format::Attributes, 8));
             assert_eq!(head(&next).after, log[11].position);
             chain.advance(&head(&next), 0).unwrap();
-            assert_eq!((chain.due(), chain.segment(LEVEL)), (None, None));
+            assert_eq!((chain.due(), chain.segment(LEVEL).unwrap()), (None, None));
             chain.take(log[14].clone(), Duration::ZERO).unwrap();
-            assert_eq!(head(&chain.segment(LEVEL).unwrap()).after, log[14].position);
+            assert_eq!(
+                head(&chain.segment(LEVEL).unwrap().unwrap()).after,
+                log[14].position
+            );
         }
     }
 
@@ -373,8 +382,8 @@ mod tests {
         other[1].data = Bytes::from_static(b"different");
         other[1].position = segment::next(other[0].position, other[1].term, &other[1].data);
         let mut archived = chain(start, &log[..2]);
-        let ours = head(&archived.segment(LEVEL).unwrap());
-        let theirs = head(&chain(start, &other[..2]).segment(LEVEL).unwrap());
+        let ours = head(&archived.segment(LEVEL).unwrap().unwrap());
+        let theirs = head(&chain(start, &other[..2]).segment(LEVEL).unwrap().unwrap());
         assert_eq!(
             archived.advance(&theirs, 0),
             Err(Mismatch::OtherHistory {
@@ -405,7 +414,7 @@ mod tests {
     #[test]
     fn segment_is_due_after_the_interval_or_once_it_is_full() {
         let mut chain = chain(ArchivePosition::default(), &[]);
-        assert_eq!((chain.due(), chain.segment(LEVEL)), (None, None));
+        assert_eq!((chain.due(), chain.segment(LEVEL).unwrap()), (None, None));
         let mut last = ArchivePosition::default();
         while !chain.is_full() {
             let data = Bytes::from(vec![7; 1 << 20]);
@@ -426,7 +435,7 @@ mod tests {
             }
         }
         assert_eq!((chain.due(), last.index), (Some(Duration::ZERO), 8));
-        let segment = chain.segment(LEVEL).unwrap();
+        let segment = chain.segment(LEVEL).unwrap().unwrap();
         assert!((segment.bytes.len() as u64) < crate::object::OBJECT_BYTES_MAX);
     }
 
@@ -441,7 +450,7 @@ mod tests {
         assert!(!is_outdated(&chain, 1_000) && is_outdated(&chain, 1_001) && is_outdated(&chain, -1_001));
         chain.saw_end(1_000);
         assert!(!is_outdated(&chain, 2_000));
-        let written = head(&chain.segment(LEVEL).unwrap());
+        let written = head(&chain.segment(LEVEL).unwrap().unwrap());
         chain.advance(&written, 2_000).unwrap();
         assert!(!is_outdated(&chain, 3_000));
     }

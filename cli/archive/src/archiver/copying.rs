@@ -182,7 +182,7 @@ impl<'a, S: Source> Copying<'a, S> {
             self.session.store_rule(*entry.key(), entry.get()).await?;
             entry.remove();
         }
-        while let Some(segment) = self.chain.segment(self.session.seen_level.get()) {
+        while let Some(segment) = self.chain.segment(self.session.seen_level.get())? {
             if let Some(ended) = self.create(segment).await? {
                 return Ok(Some(ended));
             }

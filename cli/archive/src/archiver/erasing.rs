@@ -40,7 +40,7 @@ impl<S: Source> Session<'_, S> {
         {
             return Ok(());
         }
-        for (index, erasure) in erasures::missed(self.store, contents).await? {
+        for (index, erasure) in erasures::missed(self.store, contents, self.rules_searched.get()).await? {
             self.store_rule(index, &erasure).await?;
         }
         Ok(())
@@ -74,8 +74,11 @@ impl<S: Source> Session<'_, S> {
         copying: &mut Copying<'_, S>,
     ) -> Result<(), Error> {
         if contents.retains_all {
-            self.store_missed_rules(&self.store.contents(self.cluster).await?)
-                .await?;
+            let current = self.store.contents(self.cluster).await?;
+            self.store_missed_rules(&current).await?;
+            // A due rule needs a snapshot, which then searches only the objects that are added meanwhile.
+            self.rules_searched
+                .set(current.log.last().map_or(0, |listed| listed.first));
         }
         self.apply_due_rules(async || self.snapshot_once(copying).await)
             .await

@@ -140,6 +140,8 @@ struct Session<'a, S> {
     cluster: u64,
     /// The first operation with attributes; 0 while that is not known.
     attributes_from: Cell<u64>,
+    /// With `--once`, the objects that begin at or before this operation were searched for missed rules.
+    rules_searched: Cell<u64>,
     /// Length of all objects of the cluster.
     bytes: Cell<u64>,
     /// The last moment at which the cluster had the newest table of consumers in the archive. Its revision is 0 if there is none.
@@ -304,6 +306,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             report,
             cluster,
             attributes_from: Cell::new(attributes_from),
+            rules_searched: Cell::new(0),
             bytes: Cell::new(0),
             table: Cell::new(
                 contents

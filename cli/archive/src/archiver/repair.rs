@@ -241,7 +241,7 @@ impl<S: Source> Session<'_, S> {
     }
 
     async fn write_all(&self, chain: &mut Chain) -> Result<(), Error> {
-        while let Some(segment) = chain.segment(self.seen_level.get()) {
+        while let Some(segment) = chain.segment(self.seen_level.get())? {
             self.append(chain, segment).await?;
         }
         Ok(())

@@ -76,7 +76,7 @@ impl Rules {
     /// Reads all rules. Applied ones count too, as a person may put back an old copy of an object.
     pub(crate) async fn read(store: &Store, contents: &Contents) -> Result<Self, Error> {
         let mut all = read(store, contents.cluster, contents.rules.stored.values().copied()).await?;
-        all.extend(missed(store, contents).await?);
+        all.extend(missed(store, contents, 0).await?);
         Ok(Self::new(all, BTreeSet::new()))
     }
 
@@ -164,7 +164,8 @@ async fn read_one(store: &Store, cluster: u64, name: RuleName) -> Result<Erasure
 }
 
 /// The erasures in the log that have no rule. An object that cannot be read is no error here: the code that needs it reports it.
-pub(crate) async fn missed(store: &Store, contents: &Contents) -> Result<Erasures, Error> {
+/// Objects that begin at or before the operation `searched` are left out.
+pub(crate) async fn missed(store: &Store, contents: &Contents, searched: u64) -> Result<Erasures, Error> {
     if !contents.retains_all {
         return Ok(Erasures::new());
     }
@@ -172,7 +173,7 @@ pub(crate) async fn missed(store: &Store, contents: &Contents) -> Result<Erasure
     let snapshot = contents.snapshots.last().map_or(0, |name| name.index);
     let recent = contents.covering(&(snapshot.saturating_add(1)..=u64::MAX)).iter();
     let reads = recent
-        .filter(|listed| listed.name.format == Format::Attributes)
+        .filter(|listed| listed.first > searched && listed.name.format == Format::Attributes)
         .map(|&listed| {
             let store = store.clone();
             let search = async move {

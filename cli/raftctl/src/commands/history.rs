@@ -6,11 +6,11 @@ use clap::{Args, Subcommand};
 use raftlog_client::Client;
 use raftlog_health::{Situation, history};
 use raftlog_proto::v1::{AcceptHistoryLossRequest, NodeStatus};
-use raftlog_server::confirm::{Confirmation, confirm};
 use serde::Serialize;
 
 use crate::{
     common::Common,
+    confirmation,
     failure::Failure,
     flags::duration,
     output::{Format, Output},
@@ -78,7 +78,7 @@ pub(crate) async fn run(common: &Common, command: &HistoryCommand) -> Result<(),
         return plan.print(common.output);
     }
     if !arguments.yes {
-        ask(&plan, common.output)?;
+        confirmation::ask(common.output, "nothing was changed", || plan.print(common.output))?;
     }
     let accepted = call_each(&client, &lacking, &lost, Stage::Accept).await;
     let note = "other members may have accepted the loss: run the command again to complete it";
@@ -145,24 +145,6 @@ async fn call_each(
         });
     }
     Ok(Loss { dry_run, members })
-}
-
-fn ask(plan: &Loss, format: Format) -> Result<(), Failure> {
-    let unchanged = |why: &str| Failure::failed(format!("nothing was changed: {why}"));
-    if format != Format::Table {
-        return Err(unchanged(
-            "give --yes to confirm, or --dry-run to see what would be lost",
-        ));
-    }
-    plan.print(format)?;
-    match confirm() {
-        Ok(Confirmation::Yes) => Ok(()),
-        Ok(Confirmation::No) => Err(unchanged("the answer was not 'yes'")),
-        Ok(Confirmation::NoTerminal) => Err(unchanged("give --yes to confirm the loss")),
-        Err(error) => Err(unchanged(&format!(
-            "cannot ask on the terminal: {error}; give --yes to confirm"
-        ))),
-    }
 }
 
 impl Loss {

@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use raftlog_archive::Location;
 use raftlog_proto::v1::EraseRequest;
-use raftlog_server::confirm::{Confirmation, confirm};
 use replicate_log::erasure::Erasure;
 use serde::Serialize;
 
 use crate::{
     archives::{BucketArgs, print_warning},
     common::Common,
+    confirmation,
     failure::Failure,
     flags::{duration, past_time, subject},
     output::{Format, Output},
@@ -165,7 +165,12 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
     // Stubs are erased again, because after a recovery or a restore, other copies may have their data.
     if !arguments.dry_run && range.first_index > 0 {
         if !arguments.yes {
-            ask(common.output)?;
+            confirmation::ask(common.output, "nothing was erased", || {
+                eprintln!(
+                    "Their data and headers will be erased. Only a restore of the whole cluster from its archive can undo that."
+                );
+                Ok(())
+            })?;
         }
         if let Some(archive) = &archive {
             let last = outcome
@@ -202,24 +207,6 @@ fn tell(format: Format, line: &str) {
     if format == Format::Table {
         let mut output = Output::stdout();
         let _ = output.line(line).and_then(|()| output.flush());
-    }
-}
-
-fn ask(format: Format) -> Result<(), Failure> {
-    let unchanged = |why: &str| Failure::failed(format!("nothing was erased: {why}"));
-    if format != Format::Table {
-        return Err(unchanged("give --yes to confirm, or --dry-run to count"));
-    }
-    eprintln!(
-        "Their data and headers will be erased. Only a restore of the whole cluster from its archive can undo that."
-    );
-    match confirm() {
-        Ok(Confirmation::Yes) => Ok(()),
-        Ok(Confirmation::No) => Err(unchanged("the answer was not 'yes'")),
-        Ok(Confirmation::NoTerminal) => Err(unchanged("give --yes to confirm")),
-        Err(error) => Err(unchanged(&format!(
-            "cannot ask on the terminal: {error}; give --yes to confirm"
-        ))),
     }
 }
 
