@@ -48,6 +48,14 @@ impl Failure {
         }
     }
 
+    /// The end after a signal, with the exit code that a shell reports for a process without a handler.
+    pub(crate) fn stopped(signal: &str) -> Self {
+        Self::Exit {
+            code: if signal == "SIGINT" { 130 } else { 143 },
+            message: format!("stopped by {signal}"),
+        }
+    }
+
     /// A failed write to stdout.
     pub(crate) fn output(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {

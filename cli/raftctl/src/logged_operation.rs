@@ -2,6 +2,7 @@
 
 use std::{io::IsTerminal as _, sync::LazyLock};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
@@ -12,7 +13,10 @@ use crate::{
     text,
 };
 
-/// A committed operation. Data that is not UTF-8 is printed in hex, so that no byte is lost.
+static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+
+/// A committed operation. Data that is not UTF-8 is encoded, so that no byte is lost. The data appears under raftctl's own name, and under
+/// that of the HTTP API.
 #[derive(Serialize)]
 pub(crate) struct OperationView {
     index: u64,
@@ -29,6 +33,10 @@ pub(crate) struct OperationView {
     /// The argument for `--resume`; only in a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
     resume_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_base64: Option<String>,
 }
 
 /// The columns of the table.
@@ -55,7 +63,6 @@ pub(crate) fn print_with(
     output: &mut Output,
     records: &mut Records,
 ) -> Result<(), Failure> {
-    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
     let LoggedOperation {
         index,
         term,
@@ -74,8 +81,19 @@ pub(crate) fn print_with(
         cells.push(("TIME", 27, or_dash(view.attributes.time.clone())));
         cells.push(("SUBJECT", 16, or_dash(subject)));
     }
+    cells.extend(type_cell(operation));
     cells.push(("OPERATION", 0, content(operation)));
     records.record(output, &view, &cells, data)
+}
+
+/// The cell with the header `type`. Only a terminal gets it, as the columns that scripts read never change.
+pub(crate) fn type_cell(operation: &LoggedOperation) -> Option<(&'static str, usize, String)> {
+    IS_TERMINAL.then(|| ("TYPE", 16, type_of(operation)))
+}
+
+fn type_of(operation: &LoggedOperation) -> String {
+    let value = operation.headers.get("type").filter(|value| !value.is_empty());
+    value.map_or_else(|| "-".to_owned(), |value| text::printable(value.as_bytes()))
 }
 
 /// The data in one line for people.
@@ -98,12 +116,24 @@ pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) ->
         attributes: Attributes::of(operation),
         submission_continues: operation.submission_continues,
         resume_token,
+        data: utf8.map(str::to_owned),
+        data_base64: utf8.is_none().then(|| STANDARD.encode(&operation.data)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn type_cannot_drive_a_terminal() {
+        let mut operation = LoggedOperation::default();
+        assert_eq!(type_of(&operation), "-");
+        operation
+            .headers
+            .insert("type".to_owned(), "paid\u{202e}".to_owned());
+        assert_eq!(type_of(&operation), r"paid\xE2\x80\xAE");
+    }
 
     #[test]
     fn a_stub_is_shown_as_erased() {
@@ -121,17 +151,17 @@ mod tests {
             (
                 &b"a\nb"[..],
                 None,
-                r#"{"index":7,"term":2,"operation":"a\nb","subject":"","headers":{},"time":null,"submitter":""}"#,
+                r#"{"index":7,"term":2,"operation":"a\nb","subject":"","headers":{},"time":null,"submitter":"","data":"a\nb"}"#,
             ),
             (
                 b"\xff\x00",
                 None,
-                r#"{"index":7,"term":2,"operation_hex":"ff00","subject":"","headers":{},"time":null,"submitter":""}"#,
+                r#"{"index":7,"term":2,"operation_hex":"ff00","subject":"","headers":{},"time":null,"submitter":"","data_base64":"/wA="}"#,
             ),
             (
                 b"c",
                 Some("1.f"),
-                r#"{"index":7,"term":2,"operation":"c","subject":"","headers":{},"time":null,"submitter":"","resume_token":"1.f"}"#,
+                r#"{"index":7,"term":2,"operation":"c","subject":"","headers":{},"time":null,"submitter":"","resume_token":"1.f","data":"c"}"#,
             ),
         ] {
             let operation = LoggedOperation {

@@ -20,6 +20,7 @@ pub(crate) mod get;
 pub(crate) mod health;
 pub(crate) mod history;
 mod http_access;
+pub(crate) mod import;
 pub(crate) mod leader;
 pub(crate) mod member;
 mod new_directory;
@@ -71,6 +72,11 @@ pub(crate) enum Command {
     ///
     /// Each operation is appended exactly once, even if it is retried. An operation has 1 byte to 1 MiB.
     Submit(submit::SubmitArgs),
+    /// Append the operations of an export, from lines of JSON
+    ///
+    /// Keeps subjects, headers, data and order, and adds the header `original-time`. Skips stubs, and subjects that begin with `$`. After an
+    /// interruption, the same command continues without duplicates. Needs the permissions submit and read.
+    Import(import::ImportArgs),
     /// Send a query to the executor of a replicator
     ///
     /// The answer reflects every operation that was acknowledged before the query, unless --stale is given.
@@ -80,7 +86,8 @@ pub(crate) enum Command {
     /// Explain what is wrong with the cluster, and what to do
     ///
     /// Says why there is no leader, why a write waits or why a node is not ready, from the status of all members that answer. With
-    /// INDEX, also says where that operation is. Exits with 0 if nothing is wrong, otherwise with 1.
+    /// INDEX, also says where that operation is. With --subject, says how far each consumer is with that subject, and what holds it up.
+    /// Exits with 0 if nothing is wrong, otherwise with 1.
     Explain(explain::ExplainArgs),
     /// Serve a web page that shows the cluster and its events
     ///

@@ -2,6 +2,7 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, time::Duration};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use clap::Args;
 use raftlog_client::QueryAnswer;
@@ -28,7 +29,7 @@ pub(crate) struct QueryArgs {
     pub(crate) timeout: Duration,
 }
 
-/// An answer. A result that is not UTF-8 is printed in hex, so that no byte is lost.
+/// An answer. A result that is not UTF-8 is printed in hex, and in base64 as by the HTTP API, so that no byte is lost.
 #[derive(Serialize)]
 struct AnswerView {
     index: u64,
@@ -37,6 +38,8 @@ struct AnswerView {
     result: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     result_hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_base64: Option<String>,
 }
 
 /// Prints the answer, and the last operation that was executed before it.
@@ -63,6 +66,7 @@ fn view(answer: &QueryAnswer) -> AnswerView {
         term: answer.term,
         result: utf8.map(str::to_owned),
         result_hex: utf8.is_none().then(hex),
+        result_base64: utf8.is_none().then(|| STANDARD.encode(&answer.result)),
     }
 }
 
@@ -75,7 +79,10 @@ mod tests {
         for (result, expected) in [
             (&b"a\nb"[..], r#"{"index":7,"term":2,"result":"a\nb"}"#),
             (b"", r#"{"index":7,"term":2,"result":""}"#),
-            (b"\xff\x00", r#"{"index":7,"term":2,"result_hex":"ff00"}"#),
+            (
+                b"\xff\x00",
+                r#"{"index":7,"term":2,"result_hex":"ff00","result_base64":"/wA="}"#,
+            ),
         ] {
             let answer = QueryAnswer {
                 result: Bytes::copy_from_slice(result),

@@ -96,6 +96,7 @@ fn print(listed: &ListedSubject, output: &mut Output, records: &mut Records) -> 
         ("INDEX", 8, listed.index.to_string()),
         ("TIME", 27, view.time.clone().unwrap_or_else(|| "-".to_owned())),
     ];
+    cells.extend(operation.and_then(logged_operation::type_cell));
     cells.extend(operation.map(|operation| ("OPERATION", 0, logged_operation::content(operation))));
     records.record(output, &view, &cells, listed.subject.as_bytes())
 }

@@ -76,7 +76,13 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
         )));
     }
     let mut call: Vec<OsString> = vec!["raftctl".into(), "--endpoints".into(), addresses(&nodes)];
-    let (certificates, replicators) = match Certificates::find(arguments, resource, arguments.permission()) {
+    // An import also reads, to find out where it continues.
+    let permission = if arguments.command == "import" && resource.allows_anonymous("submit") {
+        Some("read")
+    } else {
+        arguments.permission()
+    };
+    let (certificates, replicators) = match Certificates::find(arguments, resource, permission) {
         // The nodes explain most of it. Replicators would refuse the call, and record that in the audit log.
         Err(_) if arguments.command == "explain" => (Certificates::find(arguments, resource, None)?, None),
         // Anonymous clients may still manage their own consumers.

@@ -77,13 +77,19 @@ pub(super) struct ReadArgs {
     /// ID of the archived cluster, if there are several
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
+    /// Print only operations with this subject; can be repeated, and combined with --prefix
+    #[arg(long = "subject", value_name = "SUBJECT", value_parser = crate::flags::subject)]
+    pub(super) subjects: Vec<String>,
+    /// Print only operations whose subject begins with PREFIX; can be repeated
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = crate::flags::subject)]
+    pub(super) prefixes: Vec<String>,
     /// Index of the first operation to print [default: the first in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) first: Option<u64>,
     /// Index of the last operation to print. It is not a count as in 'raftctl watch': for that, use --tail [default: the last in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) last: Option<u64>,
-    /// Print only the last N operations, as 'raftctl watch --last N' does; with --last, those that end at that index
+    /// Print only the last N matching operations, as 'raftctl watch --last N' does; with --last, those that end at that index
     #[arg(long, value_name = "N", conflicts_with = "first", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) tail: Option<u64>,
 }

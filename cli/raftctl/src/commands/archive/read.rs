@@ -1,5 +1,7 @@
 //! `archive read`.
 
+use std::{collections::VecDeque, ops::RangeInclusive};
+
 use raftlog_archive::{Store, contents::Contents, object::Head, operations, segment::Operation};
 use raftlog_proto::v1::LoggedOperation;
 
@@ -7,9 +9,32 @@ use super::{args::ReadArgs, cluster};
 use crate::{
     common::Common,
     failure::Failure,
-    logged_operation,
+    logged_operation::{self, Columns},
     output::{Output, Records},
+    wildcards,
 };
+
+impl ReadArgs {
+    fn has_filter(&self) -> bool {
+        !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// The operations that match the filter, or all if there is none.
+    fn select(&self, operations: Vec<Operation>) -> impl Iterator<Item = LoggedOperation> {
+        operations
+            .into_iter()
+            .map(LoggedOperation::from)
+            .filter(move |operation| {
+                let subject = &operation.subject;
+                !self.has_filter()
+                    || self.subjects.contains(subject)
+                    || self
+                        .prefixes
+                        .iter()
+                        .any(|prefix| subject.starts_with(prefix.as_str()))
+            })
+    }
+}
 
 pub(super) fn check_range(arguments: &ReadArgs) -> Result<(), Failure> {
     match (arguments.first, arguments.last) {
@@ -37,24 +62,74 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
         .first
         .unwrap_or(oldest.map_or(end.saturating_add(1), |listed| listed.first));
     let last = arguments.last.unwrap_or(end).min(end);
-    let first = arguments
-        .tail
-        .map_or(first, |count| first_of_tail(&contents, count, last).max(first));
+    let first = match arguments.tail {
+        // The last matches may be anywhere after the last gap.
+        Some(_) if arguments.has_filter() => first_of_tail(&contents, u64::MAX, last).max(first),
+        Some(count) => first_of_tail(&contents, count, last).max(first),
+        None => first,
+    };
     if first > last {
         return Err(Failure::failed(format!(
             "{} has no operations in that range: 'raftctl archive list --from URL' shows those that it has",
             store.url()
         )));
     }
+    if arguments.has_filter() && arguments.first.is_none() && first > 1 {
+        eprintln!("raftctl: searching from index {first}, as the archive lacks operations before it");
+    }
+    let range = match arguments.tail {
+        Some(count) if arguments.has_filter() => {
+            last_matches(store, &contents, arguments, first..=last, count).await?
+        }
+        _ => Some(first..=last),
+    };
+    let columns = if arguments.has_filter() {
+        Columns::WithSubjects
+    } else {
+        Columns::Usual
+    };
     let mut output = Output::stdout();
     let mut records = Records::new(common.output);
+    let mut has_match = false;
     let mut print = |_: &Head, operations: Vec<Operation>| {
-        for operation in operations {
-            logged_operation::print(&LoggedOperation::from(operation), None, &mut output, &mut records)?;
+        for operation in arguments.select(operations) {
+            has_match = true;
+            logged_operation::print_with(columns, &operation, None, &mut output, &mut records)?;
         }
         output.flush()
     };
-    operations::read(store, &contents, first..=last, None, &mut print).await
+    if let Some(range) = range {
+        operations::read(store, &contents, range, None, &mut print).await?;
+    }
+    if !has_match {
+        wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
+    }
+    Ok(())
+}
+
+/// The part of `range` that has its last `count` matches; `None` if nothing matches.
+async fn last_matches(
+    store: &Store,
+    contents: &Contents,
+    arguments: &ReadArgs,
+    range: RangeInclusive<u64>,
+    count: u64,
+) -> Result<Option<RangeInclusive<u64>>, Failure> {
+    let mut indexes = VecDeque::<u64>::new();
+    let mut note = |_: &Head, operations: Vec<Operation>| -> Result<(), Failure> {
+        for operation in arguments.select(operations) {
+            if indexes.len() as u64 == count {
+                indexes.pop_front();
+            }
+            indexes.push_back(operation.index);
+        }
+        Ok(())
+    };
+    operations::read(store, contents, range, None, &mut note).await?;
+    Ok(indexes
+        .front()
+        .zip(indexes.back())
+        .map(|(&first, &last)| first..=last))
 }
 
 /// The first of the `count` operations that end with `last`, or else the first after a gap among them.

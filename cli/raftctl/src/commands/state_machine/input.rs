@@ -6,8 +6,8 @@ use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::{OPERATION_BYTES_MAX, QUERY_BYTES_MAX, v1::AppliedOperation};
 
-use super::{TestArgs, json_line, outputs::is_output};
-use crate::failure::Failure;
+use super::{TestArgs, outputs::is_output};
+use crate::{failure::Failure, json_line};
 
 const FILE_BYTES_MAX: usize = 64 << 20;
 const LINES_MAX: usize = 100_000;

@@ -3,7 +3,6 @@
 mod checks;
 mod input;
 mod instance;
-mod json_line;
 mod kills;
 mod outputs;
 mod reference;

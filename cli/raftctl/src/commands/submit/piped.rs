@@ -178,7 +178,7 @@ fn failed(error: &Error, tally: &Tally, is_raw: bool) -> Failure {
     failure.with_note(&note)
 }
 
-/// The failure after a signal. It has the exit code that a shell reports for a process without a handler.
+/// The failure after a signal.
 fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
     let committed = match tally.operations {
         0 => "no operation is known to be committed".to_owned(),
@@ -194,10 +194,7 @@ fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
         }
         _ => resume(tally, is_raw),
     };
-    Failure::Exit {
-        code: if signal == "SIGINT" { 130 } else { 143 },
-        message: format!("stopped by {signal}; {committed}; {next}"),
-    }
+    Failure::stopped(signal).with_note(&committed).with_note(&next)
 }
 
 /// Says how to submit the remaining lines.

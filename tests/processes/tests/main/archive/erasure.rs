@@ -270,6 +270,7 @@ async fn expect_only_the_erasure(cluster: &Cluster, original: &[Value]) {
         let index = before["index"].as_u64().unwrap();
         if before["subject"] == SUBJECT || index == INDEX {
             expected["operation"] = value!("erased");
+            expected["data"] = value!("erased");
             expected["headers"] = value!({"erased": "true"});
         }
         expected["resume_token"] = after["resume_token"].clone();

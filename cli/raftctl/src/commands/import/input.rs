@@ -1,0 +1,70 @@
+//! The operations that are read, and not yet known to be in the log.
+
+use std::{cell::RefCell, collections::VecDeque};
+
+use raftlog_client::{APPEND_OPERATIONS_MAX, Error};
+use raftlog_proto::OPERATION_BYTES_MAX;
+use tokio::sync::mpsc;
+
+use super::{operation::Operation, progress::Progress, reader::Part};
+
+pub(super) struct Input<'a> {
+    parts: mpsc::Receiver<Part>,
+    /// It holds at most one submission and one part.
+    waiting: VecDeque<Operation>,
+    end: Option<Result<(), Error>>,
+    progress: &'a RefCell<Progress>,
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(parts: mpsc::Receiver<Part>, progress: &'a RefCell<Progress>) -> Self {
+        Self {
+            parts,
+            waiting: VecDeque::new(),
+            end: None,
+            progress,
+        }
+    }
+
+    /// Waits for an operation, which stays the next until it is consumed. Returns `None` at the end, and fails at a bad line.
+    pub(super) async fn next(&mut self) -> Result<Option<&Operation>, Error> {
+        while self.waiting.is_empty() {
+            if let Some(end) = &self.end {
+                return end.clone().map(|()| None);
+            }
+            let part = self.parts.recv().await;
+            self.add(part.expect("the reader's last part has an end"));
+        }
+        Ok(self.waiting.front())
+    }
+
+    /// The next operations, as far as they have arrived and fit into one submission.
+    pub(super) fn submission(&mut self) -> &mut [Operation] {
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < APPEND_OPERATIONS_MAX {
+            if let Some(operation) = self.waiting.get(count) {
+                bytes += operation.bytes();
+                if bytes > OPERATION_BYTES_MAX {
+                    break;
+                }
+                count += 1;
+            } else if let Ok(part) = self.parts.try_recv() {
+                self.add(part);
+            } else {
+                break;
+            }
+        }
+        &mut self.waiting.make_contiguous()[..count]
+    }
+
+    pub(super) fn consume(&mut self, count: usize) {
+        self.waiting.drain(..count);
+    }
+
+    fn add(&mut self, part: Part) {
+        self.progress.borrow_mut().read(&part);
+        self.waiting.extend(part.operations);
+        self.end = part.end;
+    }
+}

@@ -1,0 +1,172 @@
+//! Operations leave a cluster as lines of JSON, and `raftctl import` brings them into another.
+
+use std::io::{PipeWriter, Write as _};
+use std::ops::Range;
+
+use processes::cluster::{Cluster, Options};
+use processes::process::Process;
+use processes::wait::eventually;
+use processes::{binaries, http};
+use serde_json::{Value, json};
+
+const TIME: &str = "2020-01-31T12:00:00.000001Z";
+
+async fn event_store(members: u32) -> Cluster {
+    let mut options = Options::quick()
+        .of(members)
+        .with_node_flags(&["--retain-all", "--allow-erasure"]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    Cluster::start(options).await
+}
+
+async fn output(cluster: &Cluster, line: &str) -> String {
+    let arguments: Vec<&str> = line.split(' ').collect();
+    cluster.raftctl(&arguments).await.expect(0, &[]).text()
+}
+
+/// Imports a text, and returns the summary.
+async fn import(cluster: &Cluster, text: &str) -> Value {
+    let arguments = ["import", "-", "-o", "json", "--timeout=60s"];
+    let finished = cluster.raftctl_with(&arguments, text.as_bytes()).await;
+    serde_json::from_str(&finished.expect(0, &[]).text()).expect("the summary is JSON")
+}
+
+fn start_import(cluster: &Cluster) -> (Process, PipeWriter) {
+    let (reader, writer) = std::io::pipe().expect("a pipe can be made");
+    let arguments = cluster.with_addresses(&["import", "-", "--timeout=60s"]);
+    let process = Process::spawn_with(
+        "import",
+        binaries::path("raftctl"),
+        &arguments,
+        &[],
+        reader.into(),
+    );
+    (process, writer)
+}
+
+fn orders(numbers: Range<u32>) -> String {
+    let line = |number: u32| json!({"subject": format!("o/{}", number % 3), "data": number.to_string(), "time": TIME});
+    numbers.map(|number| format!("{}\n", line(number))).collect()
+}
+
+/// Waits until the log has exactly the orders with these numbers.
+async fn expect_orders(cluster: &Cluster, numbers: Range<u32>) {
+    let expected: String = numbers.map(|number| format!("{number}\n")).collect();
+    eventually("each order once", async || {
+        let found = output(cluster, "watch --prefix o/ -o raw").await;
+        (found.trim_end() == expected.trim_end())
+            .then_some(())
+            .ok_or(found)
+    })
+    .await;
+}
+
+fn contents(lines: &str) -> Vec<[Value; 4]> {
+    let content = |line: &str| {
+        let operation: Value = serde_json::from_str(line).expect("a line is JSON");
+        ["subject", "headers", "data", "data_base64"].map(|name| operation[name].clone())
+    };
+    lines.lines().map(content).collect()
+}
+
+#[test_support::test]
+async fn exports_keep_their_content_and_first_time_through_imports() {
+    let source = event_store(1).await;
+    let binary = json!({"subject": "b", "headers": {"type": "t"}, "operation_hex": "ff00", "time": TIME});
+    let input = format!("{binary}\n{}", orders(0..6));
+    assert_eq!(import(&source, &input).await["imported"], 7);
+    output(&source, "erase --subject o/0 --yes").await;
+    let kept = contents(&output(&source, "watch -o json --subject b --subject o/1 --subject o/2").await);
+    assert_eq!(
+        json!(kept[0]),
+        json!(["b", {"type": "t", "original-time": TIME}, null, "/wA="])
+    );
+
+    let target = event_store(1).await;
+    let summary = import(
+        &target,
+        &output(&source, "watch -o json --searched-through").await,
+    )
+    .await;
+    assert_eq!(summary["skipped_reserved"], 1);
+    assert_eq!(summary["skipped_stubs"], 2);
+    let url = format!("file://{}/archive", source.directory().display());
+    output(&source, &format!("archive --once --to {url}")).await;
+    let page = http::get(source.port(1), "/v1/operations?page=true")
+        .await
+        .expect("the node answers");
+    for export in [
+        page.body,
+        output(&source, &format!("archive read {url} -o json")).await,
+    ] {
+        assert_eq!(import(&target, &export).await["already_imported"], 5);
+    }
+    assert_eq!(contents(&output(&target, "watch -o json").await), kept);
+
+    for (filter, expected) in [
+        ("--subject o/1 --prefix o/2", "1\n2\n4\n5"),
+        ("--subject o/1 --tail 1", "4"),
+        ("--prefix o/ --first 3 --last 4", "1\n2"),
+        ("--subject o/ --tail 1", ""),
+    ] {
+        let read = output(&source, &format!("archive read {url} -o raw {filter}")).await;
+        assert_eq!(read.trim_end(), expected, "{filter}");
+    }
+
+    // A repeated import brings no erased data back, even if its first operation is among them.
+    output(&source, "erase --subject b --yes").await;
+    let summary = import(&source, &input).await;
+    assert_eq!(summary["imported"], 0);
+    assert_eq!(summary["erased_since"], 3);
+}
+
+#[test_support::test]
+async fn import_continues_after_a_correction_and_tells_inputs_apart() {
+    let cluster = event_store(1).await;
+    let file = cluster.directory().join("input.jsonl").display().to_string();
+    std::fs::write(&file, orders(0..3) + "{\"data\n" + &orders(4..6)).expect("the file can be written");
+    let failed = cluster.raftctl(&["import", &file]).await;
+    assert_eq!(failed.code, 1);
+    assert!(failed.stderr.concat().contains("line 4: "), "{:?}", failed.stderr);
+    output(&cluster, "submit plain").await;
+    for (input, imported) in [
+        (orders(0..6), 3),
+        (orders(0..2) + &orders(6..8), 2),
+        (orders(7..9), 1),
+        ("{\"data\":\"plain\"}\n".repeat(2), 2),
+    ] {
+        assert_eq!(import(&cluster, &input).await["imported"], imported, "{input}");
+        assert_eq!(import(&cluster, &input).await["imported"], 0, "{input}");
+    }
+    expect_orders(&cluster, 0..9).await;
+}
+
+#[test_support::test]
+async fn import_appends_once_despite_another_run_a_failover_and_a_kill() {
+    let mut cluster = event_store(3).await;
+    let (mut process, mut pipe) = start_import(&cluster);
+    let mut send = |numbers: Range<u32>| {
+        pipe.write_all(orders(numbers).as_bytes())
+            .expect("the import reads")
+    };
+    send(0..2);
+    expect_orders(&cluster, 0..2).await;
+
+    // This submission comes after the search of the first run, as that of a killed run can.
+    output(&cluster, "submit --subject other x").await;
+    assert_eq!(import(&cluster, &orders(0..5)).await["imported"], 3);
+    send(2..10);
+    expect_orders(&cluster, 0..10).await;
+
+    let leader = cluster.leader().await;
+    send(10..300);
+    cluster.node(leader).kill().await;
+    send(300..600);
+    cluster.node(leader).start();
+    expect_orders(&cluster, 0..600).await;
+
+    send(600..1_000);
+    process.kill().await;
+    import(&cluster, &orders(0..3_000)).await;
+    expect_orders(&cluster, 0..3_000).await;
+}
