@@ -6,7 +6,7 @@ updates:
     groups:
       compatible: {update-types: [minor, patch]}
   - package-ecosystem: gomod
-    directories: [/sdk/go, /sdk/go/watermill, /sdk/examples/seats/go, /tests/benchmark/go, /tests/platform, /tests/processes/tests/main/http_api/cloud_events]
+    directories: [/sdk/go, /sdk/go/watermill, /sdk/go/internal/tracetest, /sdk/examples/seats/go, /tests/benchmark/go, /tests/platform, /tests/processes/tests/main/http_api/cloud_events]
     schedule: {interval: weekly}
     groups:
       compatible: {update-types: [minor, patch]}

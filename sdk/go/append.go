@@ -26,6 +26,7 @@ func (c *Client) AppendAll(ctx context.Context, operations []NewOperation, opts 
 	if problem := call.fill(operations, opts); problem != nil {
 		return Receipt{}, invalid("append", ReasonInvalidOperation, problem)
 	}
+	c.storeTraceContext(ctx, call)
 	outcome, err := c.appends.run(ctx, call)
 	if err != nil {
 		return Receipt{}, err

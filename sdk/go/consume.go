@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,6 +88,11 @@ func WithDrain(drain time.Duration) ConsumeOption {
 	return func(w *worker) { w.drain = drain }
 }
 
+// WithDelay declares the consumer with this [ConsumerSettings.Delay], in place of that of the settings. Here, 0 removes a delay.
+func WithDelay(delay time.Duration) ConsumeOption {
+	return func(w *worker) { w.delay = cmp.Or(delay, noDelay) }
+}
+
 // Consume declares a consumer, and calls the handler for each of its operations, at least once: in order within each subject, and for
 // several subjects at a time. All workers of a consumer share its operations.
 //
@@ -102,6 +108,7 @@ func (c *Client) Consume(ctx context.Context, name string, settings ConsumerSett
 		problem := fmt.Errorf("it needs a handler, and a concurrency and operations in a lease from 1 to %d", countMax)
 		return invalid("consume", ReasonInvalidRequest, problem)
 	}
+	settings.Delay = cmp.Or(w.delay, settings.Delay)
 	declaration := settings.declaration(name)
 	declaration.Worker = newWorkerName()
 	err := w.outlastOutages(ctx, func() error {

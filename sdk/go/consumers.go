@@ -12,8 +12,14 @@ import (
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
-// consumersFeatureLevel is the feature level that consumers need.
-const consumersFeatureLevel = 4
+const (
+	// consumersFeatureLevel is the feature level that consumers need.
+	consumersFeatureLevel = 4
+	// Only nodes that support steeringFeatureLevel can pause, resume and redeliver.
+	steeringFeatureLevel = 5
+	// noDelay is the value of [ConsumerSettings.Delay] that removes a delay.
+	noDelay = -1
+)
 
 // A Start is the first operation that a consumer gets.
 type Start struct{ at *raftlogv1.ConsumerStart }
@@ -63,6 +69,9 @@ type ConsumerSettings struct {
 	// AttemptTimeout fails an attempt whose handler takes longer, when its lease is next extended. By default there is no limit, and -1
 	// removes one. A cluster below feature level 5 refuses a limit with [ReasonFeatureUnavailable].
 	AttemptTimeout time.Duration
+	// Delay holds each operation back until its time plus this delay, of at most 400 days. By default there is none, and -1 removes one.
+	// A shorter delay than the consumer has needs Update. A cluster below feature level 5 refuses a delay with [ReasonFeatureUnavailable].
+	Delay time.Duration
 }
 
 func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerRequest {
@@ -92,6 +101,11 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 		s.AttemptTimeout = max(s.AttemptTimeout, time.Millisecond)
 	}
 	settings.AttemptTimeoutMilliseconds = milliseconds(s.AttemptTimeout)
+	settings.DelayMilliseconds = milliseconds(s.Delay)
+	if s.Delay%time.Millisecond > 0 {
+		// Rounding down would let operations come early.
+		*settings.DelayMilliseconds++
+	}
 	if s.Owner != "" {
 		settings.Owner = &s.Owner
 	}
@@ -111,13 +125,23 @@ func (c *Client) declare(ctx context.Context, request *raftlogv1.DeclareConsumer
 	if err := c.callConsumers(ctx, action, raftlogv1.Consumers_DeclareConsumer_FullMethodName, request, &response); err != nil {
 		return nil, err
 	}
-	// Version 0.3.0 drops the setting without a word.
-	limit := request.GetSettings().GetAttemptTimeoutMilliseconds()
-	if limit != 0 && limit != response.GetConsumer().GetSettings().GetAttemptTimeoutMilliseconds() {
-		problem := errors.New("the cluster has not taken AttemptTimeout: upgrade all members, or leave it out")
+	if setting := droppedSetting(request.GetSettings(), response.GetConsumer().GetSettings()); setting != "" {
+		problem := fmt.Errorf("the cluster has not taken %s: upgrade all members, or leave it out", setting)
 		return nil, invalid(action, ReasonFeatureUnavailable, problem)
 	}
 	return response.GetConsumer(), nil
+}
+
+// droppedSetting names a setting that version 0.3.0 has dropped without a word. A longer delay stays while a shorter one waits for other
+// workers.
+func droppedSetting(declared, taken *raftlogv1.ConsumerSettings) string {
+	if taken.GetDelayMilliseconds() < declared.GetDelayMilliseconds() {
+		return "Delay"
+	}
+	if limit := declared.GetAttemptTimeoutMilliseconds(); limit != 0 && limit != taken.GetAttemptTimeoutMilliseconds() {
+		return "AttemptTimeout"
+	}
+	return ""
 }
 
 // GetConsumer returns the settings and the status of a consumer, or fails with [ReasonNoSuchConsumer].
@@ -132,6 +156,21 @@ func (c *Client) ListConsumers(ctx context.Context) ([]*raftlogv1.Consumer, erro
 	var response raftlogv1.ListConsumersResponse
 	err := c.callConsumers(ctx, "list the consumers", raftlogv1.Consumers_ListConsumers_FullMethodName, &raftlogv1.ListConsumersRequest{}, &response)
 	return response.GetConsumers(), err
+}
+
+// ConsumersOfSubject returns the consumers whose filter has this subject. The Queue of each says how far it is with the subject. The
+// call fails with [ReasonFeatureUnavailable] if a member of version 0.3.0 has ignored the subject.
+func (c *Client) ConsumersOfSubject(ctx context.Context, subject string) ([]*raftlogv1.Consumer, error) {
+	const action = "list the consumers"
+	var response raftlogv1.ListConsumersResponse
+	request := &raftlogv1.ListConsumersRequest{Subject: &subject}
+	if err := c.callConsumers(ctx, action, raftlogv1.Consumers_ListConsumers_FullMethodName, request, &response); err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(response.GetConsumers(), func(it *raftlogv1.Consumer) bool { return it.GetQueue() == nil }) {
+		return nil, invalid(action, ReasonFeatureUnavailable, errors.New("the cluster has ignored the subject: upgrade all members"))
+	}
+	return response.GetConsumers(), nil
 }
 
 // DeleteConsumer deletes a consumer, which ends its workers.
@@ -213,6 +252,31 @@ func (c *Client) ResetConsumer(ctx context.Context, name string, start Start) (*
 	return response.GetConsumer(), err
 }
 
+// PauseConsumer gives no new leases until [Client.ResumeConsumer]. Running leases finish. It needs feature level 5.
+func (c *Client) PauseConsumer(ctx context.Context, name string) (*raftlogv1.Consumer, error) {
+	var response raftlogv1.PauseConsumerResponse
+	request := &raftlogv1.PauseConsumerRequest{Name: name}
+	err := c.callConsumers(ctx, "pause the consumer", raftlogv1.Consumers_PauseConsumer_FullMethodName, request, &response)
+	return response.GetConsumer(), err
+}
+
+// ResumeConsumer ends the pause of a consumer. A declaration does not end it.
+func (c *Client) ResumeConsumer(ctx context.Context, name string) (*raftlogv1.Consumer, error) {
+	var response raftlogv1.ResumeConsumerResponse
+	request := &raftlogv1.ResumeConsumerRequest{Name: name}
+	err := c.callConsumers(ctx, "resume the consumer", raftlogv1.Consumers_ResumeConsumer_FullMethodName, request, &response)
+	return response.GetConsumer(), err
+}
+
+// Redeliver delivers the operations of a subject again from this index on, once a running lease has ended. It returns the number of
+// changed queues: 1, or 0 if all these operations were still to be delivered.
+func (c *Client) Redeliver(ctx context.Context, name, subject string, from uint64) (int, error) {
+	var response raftlogv1.RedeliverResponse
+	request := &raftlogv1.RedeliverRequest{Name: name, Subject: subject, FromIndex: from}
+	err := c.callConsumers(ctx, "redeliver", raftlogv1.Consumers_Redeliver_FullMethodName, request, &response)
+	return int(response.GetQueues()), err
+}
+
 // callConsumers makes a call of the service Consumers. Each is safe to repeat. The error is nil or an *Error.
 func (c *Client) callConsumers(ctx context.Context, action, method string, request, response proto.Message) error {
 	if _, err := proto.Marshal(request); err != nil {
@@ -256,13 +320,23 @@ func (c *Client) invokeConsumers(ctx context.Context, l link, method string, req
 	if f == nil || f.class != unusable {
 		return f
 	}
+	level, feature := requirementOf(request)
 	// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has answered.
-	if status := c.status(ctx, l.address); status != nil && status.GetFeatureLevelMax() < consumersFeatureLevel {
+	if status := c.status(ctx, l.address); status != nil && status.GetFeatureLevelMax() < level {
 		f.class = refused
 		f.reason = ReasonFeatureUnavailable
-		f.message = fmt.Sprintf("node %d has a version without consumers: upgrade all members", status.GetNode())
+		f.message = fmt.Sprintf("node %d has a version without %s: upgrade all members", status.GetNode(), feature)
 	}
 	return f
+}
+
+// requirementOf returns the feature level that a node supports if it knows this request, and what an older node lacks.
+func requirementOf(request proto.Message) (level uint32, feature string) {
+	switch request.(type) {
+	case *raftlogv1.PauseConsumerRequest, *raftlogv1.ResumeConsumerRequest, *raftlogv1.RedeliverRequest:
+		return steeringFeatureLevel, "this call"
+	}
+	return consumersFeatureLevel, "consumers"
 }
 
 // lookForLeader asks the current node in the background, because the answers about consumers do not name the leader.

@@ -22,6 +22,17 @@ func TestAttemptTimeoutIsKeptSetOrRemoved(t *testing.T) {
 	equal(t, ConsumerSettings{}.declaration("a").GetSettings().AttemptTimeoutMilliseconds, nil)
 }
 
+func TestTheDelayIsRoundedUpAndTravelsInPulls(t *testing.T) {
+	pulled := func(delay time.Duration) *uint64 {
+		p := pulls{declaration: ConsumerSettings{Delay: delay}.declaration("a")}
+		return p.next().DelayMilliseconds
+	}
+	for given, want := range map[time.Duration]uint64{-1: 0, 1: 1, time.Second: 1000, time.Second + 1: 1001} {
+		equal(t, *pulled(given), want)
+	}
+	equal(t, pulled(0), nil)
+}
+
 func TestTheNameOfAWorkerIsShortAndPrintable(t *testing.T) {
 	equal(t, workerName("bü ro\n\xff", 255), "b__ro__-00000000000000ff")
 	equal(t, workerName("", 0), "worker-0000000000000000")

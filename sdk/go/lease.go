@@ -83,7 +83,8 @@ func (w *worker) handle(l *lease) {
 			l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_RELEASE
 			return
 		}
-		if err := w.handler(l.ctx, Delivery{operationOf(logged), attempt}); err != nil {
+		ctx := w.client.traceContextOf(l.ctx, logged.GetHeaders())
+		if err := w.handler(ctx, Delivery{operationOf(logged), attempt}); err != nil {
 			w.handleError(l, logged, err)
 			return
 		}

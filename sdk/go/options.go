@@ -16,6 +16,8 @@ type options struct {
 	followLeader bool
 	dial         []grpc.DialOption
 	logger       *slog.Logger
+	// traces is nil without [WithTraces].
+	traces *traces
 
 	// tls is nil without TLS.
 	tls                                              *tls.Config

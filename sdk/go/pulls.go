@@ -65,11 +65,12 @@ type pulled struct {
 func (p *pulls) next() *raftlogv1.PullRequest {
 	p.number++
 	return &raftlogv1.PullRequest{
-		Name:         p.declaration.GetName(),
-		Worker:       p.declaration.GetWorker(),
-		Filter:       p.declaration.GetSettings().GetFilter(),
-		Number:       p.number,
-		LastAnswered: p.lastAnswered,
+		Name:              p.declaration.GetName(),
+		Worker:            p.declaration.GetWorker(),
+		Filter:            p.declaration.GetSettings().GetFilter(),
+		DelayMilliseconds: p.declaration.GetSettings().DelayMilliseconds,
+		Number:            p.number,
+		LastAnswered:      p.lastAnswered,
 	}
 }
 

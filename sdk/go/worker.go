@@ -28,6 +28,7 @@ type worker struct {
 	handler                      Handler
 	concurrency, leaseOperations int
 	drain                        time.Duration
+	delay                        time.Duration
 
 	// pulls is nil until the consumer is declared.
 	pulls *pulls

@@ -13,7 +13,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
 from typing import Any, cast
@@ -27,6 +27,19 @@ BLOCK_TIME = 0.3
 WARNINGS_MAX = 1000
 
 
+class OnThreads:
+    """Looks like `AsyncWatch`, and takes each element of a `Watch` or of its batches on a thread."""
+
+    def __init__(self, elements: Iterator[object]) -> None:
+        self._elements = elements
+
+    async def __anext__(self) -> object:
+        return await asyncio.to_thread(next, self._elements, None)
+
+    def batches(self) -> OnThreads:
+        return OnThreads(cast(raftlog.Watch, self._elements).batches())
+
+
 class Threads:
     """Looks like `AsyncClient`, and makes each call of a `Client` on a thread."""
 
@@ -38,13 +51,9 @@ class Threads:
         return lambda *arguments, **named: asyncio.to_thread(getattr(self._client, method), *arguments, **named)
 
     @contextlib.asynccontextmanager
-    async def watch(self, **named: Any) -> AsyncIterator[AsyncIterator[raftlog.Operation]]:
-        async def operations(watch: raftlog.Watch) -> AsyncIterator[raftlog.Operation]:
-            while operation := await asyncio.to_thread(lambda: next(watch, None)):
-                yield operation
-
+    async def watch(self, **named: Any) -> AsyncIterator[OnThreads]:
         with self._client.watch(**named) as watch:
-            yield operations(watch)
+            yield OnThreads(watch)
 
 
 def text(data: bytes | None) -> str | None:
@@ -89,6 +98,37 @@ async def watch(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json
             return {"operations": [view(await anext(operations)) for _ in range(call.get("count", 0))]}
 
     return await asyncio.wait_for(collect(), timeout)
+
+
+async def batches(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    taken = []
+    async with client.watch(subjects=call["subjects"], resume_token=call.get("resume_token"), timeout=timeout) as watch:
+        arriving = watch.batches()
+        while True:
+            batch = await anext(arriving)
+            taken.append(list(map(view, batch.operations)))
+            if sum(map(len, taken)) >= call["count"]:
+                return {"batches": taken, "resume_token": batch.resume_token}
+
+
+async def pause(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    return {"paused": (await client.pause_consumer(call["name"], timeout=timeout)).status.paused}
+
+
+async def resume(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    return {"paused": (await client.resume_consumer(call["name"], timeout=timeout)).status.paused}
+
+
+async def redeliver(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    return {"queues": await client.redeliver(call["name"], call["subject"], call["from"], timeout=timeout)}
+
+
+async def explain(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    def progress(it: raftlog.Consumer) -> Json:
+        state = raftlog.SubjectState.Name(it.queue.state).removeprefix("SUBJECT_STATE_").lower()
+        return {"name": it.name, "state": state, "index": it.queue.index, "scheduled": it.status.scheduled}
+
+    return {"consumers": list(map(progress, await client.consumers_of_subject(call["subject"], timeout=timeout)))}
 
 
 async def query(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
@@ -138,6 +178,7 @@ class Workers:
             update=call.get("update", False),
             lease_timeout=call["lease_timeout_ms"] / 1000,
             attempt_timeout=call.get("attempt_timeout_ms", 0) / 1000 or None,
+            delay=call["delay_ms"] / 1000 if "delay_ms" in call else None,
             backoff_max=0.001,
         )
         named = {"concurrency": call["concurrency"], "stop": stop, "drain": call.get("drain_ms", 0) / 1000}
@@ -169,6 +210,7 @@ class Workers:
 
 
 WORKERS = Workers()
+CALLS = {make.__name__: make for make in (append, read, watch, batches, pause, resume, redeliver, explain, query)}
 
 
 def failure(error: raftlog.Error) -> Json:
@@ -183,7 +225,7 @@ def failure(error: raftlog.Error) -> Json:
 
 
 async def answer(client: raftlog.AsyncClient, call: Json) -> None:
-    make = {"append": append, "read": read, "watch": watch, "query": query}.get(call["call"], WORKERS.call)
+    make = CALLS.get(call["call"], WORKERS.call)
     try:
         outcome = await make(client, call, call["timeout_ms"] / 1000)
     except raftlog.Error as error:

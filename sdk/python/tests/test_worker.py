@@ -2,11 +2,13 @@
 
 import logging
 import unittest
+from datetime import timedelta
 from unittest import mock
 
+from raftlog._consumers import ConsumerSettings, declaration
 from raftlog._logger import LINES_PER_PERIOD, PERIOD, LimitedLog
 from raftlog._pace import ANSWER_BYTES_AT_FIRST, ANSWER_BYTES_MAX, Pace, Transfer
-from raftlog._pulls import worker_name
+from raftlog._pulls import Pulls, worker_name
 from raftlog._retry import DELAY_MAX, PROMPT_DELAY, PROMPT_RETRIES_MAX, Attempts, Failure, Kind
 
 
@@ -14,6 +16,16 @@ class WorkerTests(unittest.TestCase):
     def test_the_name_is_short_and_printable(self) -> None:
         with mock.patch("socket.gethostname", return_value="bü ro\n" * 20):
             self.assertRegex(worker_name(), "^b__ro_[!-~]{58}$")
+
+    def test_the_delay_is_rounded_up_and_travels_in_pulls(self) -> None:
+        def pulled(delay: float | timedelta | None) -> int | None:
+            pull = Pulls(mock.Mock(), declaration("a", ConsumerSettings(delay=delay)))._next(0)
+            return pull.delay_milliseconds if pull.HasField("delay_milliseconds") else None
+
+        self.assertEqual([pulled(delay) for delay in (None, 0, 0.0001, 2.007)], [None, 0, 1, 2007])
+        self.assertEqual(pulled(timedelta(days=1, microseconds=1)), 86_400_001)
+        for delay in (-0.0001, float("nan"), float("inf")):
+            self.assertRaises(ValueError, pulled, delay)
 
     def test_leases_fit_the_speed_of_handlers(self) -> None:
         pace = Pace(64)

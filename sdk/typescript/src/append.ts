@@ -1,11 +1,13 @@
 // All attempts of an append have one idempotency key, so the cluster appends it at most once.
 
 import type { AppendOptions } from "./append-options.js";
+import { now } from "./clock.js";
 import { Attempts, type Cluster, type Request } from "./cluster.js";
 import { AppendError, RaftlogError } from "./errors.js";
 import { Failure } from "./failure.js";
 import { appendMistake } from "./mistakes.js";
 import { type NewOperation, toBytes, toWire } from "./operation.js";
+import type { Traces } from "./traces.js";
 
 export interface Appended {
   /** The index of the first operation. The others follow it. */
@@ -33,7 +35,13 @@ function randomKey(): string {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-export async function append(cluster: Cluster, operations: readonly NewOperation[], options: AppendOptions, surplus: unknown[]): Promise<Appended> {
+export async function append(
+  cluster: Cluster,
+  traces: Traces,
+  operations: readonly NewOperation[],
+  options: AppendOptions,
+  surplus: unknown[],
+): Promise<Appended> {
   const { idempotencyKey: key = randomKey(), unchangedSince = {}, wait = false } = options;
   const invalid = (problem: string) => new AppendError(new RaftlogError(`cannot append: ${problem}`, "INVALID_REQUEST"), "no", key);
   if (!/^[ -~]{1,256}$/.test(key)) throw invalid("the idempotency key is not 1 to 256 characters of printable ASCII");
@@ -50,6 +58,14 @@ export async function append(cluster: Cluster, operations: readonly NewOperation
     headers: { "content-type": "application/json", "idempotency-key": JSON.stringify(key) },
     body: JSON.stringify({ operations: operations.map(toWire), conditions }),
   };
+  let { timeout = cluster.timeout } = options;
+  // Nothing is awaited before this, because the caller may then change its operations.
+  const traced = traces.attach(operations)?.map(toWire);
+  if (traced) {
+    const began = now();
+    if (await traces.mayStore(options)) request.body = JSON.stringify({ operations: traced, conditions });
+    timeout -= now() - began;
+  }
   const attempts = new Attempts(cluster);
   let committed: WireAppended | undefined;
   const check = (answer: WireAppended): boolean => {
@@ -59,7 +75,7 @@ export async function append(cluster: Cluster, operations: readonly NewOperation
     throw Object.assign(new Failure(answer.detail ?? "", "NOT_EXECUTED"), { isFinal: answer.cause !== "timeout" });
   };
   try {
-    const answer = await cluster.call(request, options, check, attempts);
+    const answer = await cluster.call(request, { timeout, signal: options.signal }, check, attempts);
     const results = (answer.results ?? []).map((it) => it && toBytes(it.result, it.result_base64));
     return { firstIndex: answer.first_index, time: answer.time, results };
   } catch (error) {

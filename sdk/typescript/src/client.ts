@@ -2,13 +2,16 @@ import { append, type Appended } from "./append.js";
 import type { AppendOptions } from "./append-options.js";
 import { type CallOptions, type ClientOptions, Cluster } from "./cluster.js";
 import type { NewOperation } from "./operation.js";
-import { follow, read, subjects } from "./read.js";
-import type { Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
+import { follow, followBatches, read, subjects } from "./read.js";
+import type { Batch, Followed, FollowOptions, History, Selection, SubjectPage, SubjectQuery } from "./read.js";
+import { type ConsumerOfSubject, consumersOfSubject, type ConsumerStatus, redeliver, steer } from "./steering.js";
+import { Traces } from "./traces.js";
 import { type ConsumeOptions, type ConsumerSettings, type Handler, Worker } from "./worker.js";
 
 /** A client of a cluster. One is enough for a program, and it needs no closing. A failed call throws a `RaftlogError`. */
 export class Client {
   readonly #cluster: Cluster;
+  readonly #traces: Traces;
 
   /**
    * `addresses` are client ports of nodes, in a list or separated by commas: `HOST:PORT`, `HOST:PORT..PORT`, or a URL such as
@@ -16,12 +19,13 @@ export class Client {
    */
   constructor(addresses: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = new Cluster(addresses, options);
+    this.#traces = new Traces(this.#cluster, options.traces);
   }
 
   /** Appends an operation, or several as a whole. Retries append nothing twice, and an `AppendError` says whether anything was appended. */
   append(operations: NewOperation | readonly NewOperation[], options?: AppendOptions): Promise<Appended>;
   append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}, ...surplus: unknown[]): Promise<Appended> {
-    return append(this.#cluster, [operations].flat(), options, surplus);
+    return append(this.#cluster, this.#traces, [operations].flat(), options, surplus);
   }
 
   /** Returns the selected operations, including all that were acknowledged before the call. The time limit counts for each page. */
@@ -32,6 +36,14 @@ export class Client {
   /** Yields the selected operations, and then new ones. It outlasts outages, without a gap or a repetition, and throws at a refusal. */
   follow(selection: Selection = {}, options: FollowOptions = {}): AsyncGenerator<Followed, void> {
     return follow(this.#cluster, selection, options);
+  }
+
+  /**
+   * Like `follow`, in batches of the operations that have arrived. Store the resume token of a batch in the same transaction as its effects.
+   * Do that for a batch without operations too, so that the position of a rare subject does not fall out of retention.
+   */
+  followBatches(selection: Selection = {}, options: FollowOptions = {}): AsyncGenerator<Batch, void> {
+    return followBatches(this.#cluster, selection, options);
   }
 
   /** Returns a page of the subjects in byte order, each with the index and the time of its latest operation. */
@@ -47,6 +59,29 @@ export class Client {
    * returns. It throws if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion.
    */
   consume(name: string, settings: ConsumerSettings, handler: Handler, options: ConsumeOptions = {}): Promise<void> {
-    return new Worker(this.#cluster, name, handler, options).run(settings);
+    return new Worker(this.#cluster, this.#traces, name, handler, options).run(settings);
+  }
+
+  /** Gives no new leases until `resumeConsumer`. Running leases finish. It needs feature level 5. */
+  pauseConsumer(name: string, options: CallOptions = {}): Promise<ConsumerStatus> {
+    return steer(this.#cluster, name, "pause", options);
+  }
+
+  /** Ends the pause of a consumer. A declaration does not end it. */
+  resumeConsumer(name: string, options: CallOptions = {}): Promise<ConsumerStatus> {
+    return steer(this.#cluster, name, "resume", options);
+  }
+
+  /**
+   * Delivers the operations of a subject again from this index on, once a running lease has ended. Returns the number of changed queues:
+   * 1, or 0 if all these operations were still to be delivered.
+   */
+  redeliver(name: string, subject: string, from: number, options: CallOptions = {}): Promise<number> {
+    return redeliver(this.#cluster, name, subject, from, options);
+  }
+
+  /** Returns the consumers whose filter has this subject. The `queue` of each says how far it is with the subject. */
+  consumersOfSubject(subject: string, options: CallOptions = {}): Promise<ConsumerOfSubject[]> {
+    return consumersOfSubject(this.#cluster, subject, options);
   }
 }

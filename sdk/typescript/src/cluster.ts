@@ -3,6 +3,7 @@
 import { after, now } from "./clock.js";
 import { RaftlogError } from "./errors.js";
 import { Failure, responseFailure, toFailure } from "./failure.js";
+import type { OpenTelemetry } from "./opentelemetry.js";
 
 /** `console` is one. */
 export interface Logger {
@@ -18,6 +19,11 @@ export interface ClientOptions {
   logger?: Logger;
   /** Replaces the global `fetch`, for example to send cookies or a client certificate. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
+  /**
+   * The module `@opentelemetry/api`. With it, an append stores the active context in the headers `traceparent` and `tracestate`, and a
+   * handler runs in the context of its operation. Appends store it from feature level 5 on.
+   */
+  traces?: OpenTelemetry;
 }
 
 export interface CallOptions {

@@ -6,7 +6,10 @@ import type { Failure } from "./failure.js";
 import { Warnings } from "./warnings.js";
 
 export const HOUR = 3_600_000;
-const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: HOUR };
+const SECOND = 1_000;
+const UNITS: Record<string, number> = { ms: 1, s: SECOND, m: 60_000, h: HOUR, d: 24 * HOUR };
+/** A node takes no more digits in a duration. */
+const DURATION_NUMBER_MAX = 999_999_999;
 /** A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay does not grow. */
 const PROMPT_DELAY = 40;
 const PROMPT_RETRIES_MAX = 60;
@@ -33,8 +36,19 @@ export function duration(milliseconds: number | undefined): string | undefined {
   return milliseconds === undefined ? undefined : `${Math.round(milliseconds)}ms`;
 }
 
+/** Rounding down would let operations come early. */
+export function delayDuration(milliseconds: number | undefined): string | undefined {
+  if (milliseconds === undefined) return undefined;
+  return milliseconds > DURATION_NUMBER_MAX ? `${Math.ceil(milliseconds / SECOND)}s` : `${Math.ceil(milliseconds)}ms`;
+}
+
+/** Version 0.3.0 refuses a path, a parameter or a field that it does not know like any invalid request, with these words. */
+export function isUnknownToNode(error: unknown, words: string): boolean {
+  return error instanceof RaftlogError && error.reason === "INVALID_REQUEST" && error.message.includes(words);
+}
+
 export function parseDuration(text: string): number {
-  return parseInt(text) * (UNITS[text.replace(/^\d+/, "")] ?? 1_000);
+  return parseInt(text) * (UNITS[text.replace(/^\d+/, "")] ?? SECOND);
 }
 
 function hostName(): string | undefined {
@@ -71,6 +85,16 @@ export class WorkerAttempts extends Attempts {
   }
 }
 
+/** The body of a declaration. */
+type WireSettings = Record<string, unknown> & { attempt_timeout?: string; delay?: string };
+
+/** The durations in the answer to a declaration. 0 stands for none. */
+export interface Durations {
+  lease: number;
+  attempt: number;
+  delay: number;
+}
+
 export class Consumer {
   /** By address, the time at which its `Retry-After` ends. That may be later than the end of a call. */
   readonly heldUntil = new Map<string, number>();
@@ -90,15 +114,38 @@ export class Consumer {
     return { ...part, action: `${part.action} consumer ${this.name}`, path, headers: this.#headers };
   }
 
-  /** Returns the timeouts of the consumer. */
-  async declare(body: string, signal: AbortSignal | undefined): Promise<{ lease: number; attempt: number | undefined }> {
-    const request = this.request({ action: "declare", method: "PUT", path: "", body });
-    type Declared = { lease_timeout: string; attempt_timeout?: string | null };
+  /** Fails unless the cluster has taken the delay and the attempt timeout of these settings. */
+  async declare(settings: WireSettings, signal: AbortSignal | undefined): Promise<Durations> {
+    const delay = parseDuration(settings.delay ?? "0s");
+    const attempt = parseDuration(settings.attempt_timeout ?? "0s");
+    const taken = await this.#put(settings, signal).catch((error: unknown) => {
+      if (!isUnknownToNode(error, "unknown field `delay`")) throw error;
+      if (delay > 0) throw this.#notTaken("delay");
+      return this.#put({ ...settings, delay: undefined }, signal);
+    });
+    // A leader of version 0.3.0 drops these without a word. A longer delay stays while a shorter one waits for other workers.
+    if (taken.delay < delay) throw this.#notTaken("delay");
+    if (attempt > 0 && attempt !== taken.attempt) throw this.#notTaken("attemptTimeout");
+    return taken;
+  }
+
+  #notTaken(setting: string): RaftlogError {
+    const problem = `the cluster has not taken ${setting}: upgrade all members, or leave it out`;
+    return new RaftlogError(`cannot declare consumer ${this.name}: ${problem}`, "FEATURE_UNAVAILABLE");
+  }
+
+  async #put(settings: WireSettings, signal: AbortSignal | undefined): Promise<Durations> {
+    const request = this.request({ action: "declare", method: "PUT", path: "", body: JSON.stringify(settings) });
+    type Declared = { lease_timeout: string; attempt_timeout?: string | null; delay?: string | null };
     const call = (): Promise<Declared> =>
       this.cluster.call<Declared>(request, { signal }, (answer) => "lease_timeout" in answer, new Attempts(this.cluster, this.heldUntil));
     // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
     const declared = await this.outlastOutages(call, signal, ["", "OUT_OF_RANGE"]);
-    return { lease: parseDuration(declared.lease_timeout), attempt: declared.attempt_timeout ? parseDuration(declared.attempt_timeout) : undefined };
+    return {
+      lease: parseDuration(declared.lease_timeout),
+      attempt: parseDuration(declared.attempt_timeout ?? "0s"),
+      delay: parseDuration(declared.delay ?? "0s"),
+    };
   }
 
   /** Returns the tokens that are lost. */

@@ -3,7 +3,7 @@
 
 import { type Moment, moment, now } from "./clock.js";
 import type { Request } from "./cluster.js";
-import { type Consumer, duration, parseDuration, WorkerAttempts } from "./consumer.js";
+import { type Consumer, delayDuration, duration, parseDuration, WorkerAttempts } from "./consumer.js";
 import { RaftlogError } from "./errors.js";
 import type { Failure } from "./failure.js";
 import type { WireOperation } from "./operation.js";
@@ -39,7 +39,7 @@ class Stopped extends Error {}
 
 /** What the pulls of a worker share. */
 interface State {
-  filter: Filter;
+  declared: Filter & { delay?: string };
   transfer: Transfer;
   number: number;
   lastAnswered: number;
@@ -70,7 +70,7 @@ class PullAttempts extends WorkerAttempts {
     // A repeated pull waits only for the rest of its time. So it ends in time, also if a gateway cuts each long request.
     this.#wait = Math.max(this.#waitEnds - now(), 0);
     this.number = now() < state.withoutBodyUntil ? undefined : ++state.number;
-    const body = this.number === undefined ? undefined : JSON.stringify({ ...state.filter, number: this.number, last_answered: state.lastAnswered });
+    const body = this.number === undefined ? undefined : JSON.stringify({ ...state.declared, number: this.number, last_answered: state.lastAnswered });
     return { ...request, query: { ...size, wait: duration(this.#wait) }, body, wait: this.#wait + state.transfer.slack };
   }
 
@@ -90,14 +90,15 @@ export class Pulls {
 
   constructor(
     private readonly consumer: Consumer,
-    { subjects, prefixes }: Filter,
+    { subjects, prefixes, delay }: Filter & { delay?: number },
     /** That of the declaration's answer. */
     private readonly leaseTimeout: number,
     /** Ends the requests in flight. */
     private readonly signal: AbortSignal,
   ) {
     const filter = subjects || prefixes ? { subjects: [...(subjects ?? [])], prefixes: [...(prefixes ?? [])] } : {};
-    this.#state = { filter, transfer: new Transfer(), number: 0, lastAnswered: 0, withoutBodyUntil: 0 };
+    const declared = { ...filter, delay: delayDuration(delay) };
+    this.#state = { declared, transfer: new Transfer(), number: 0, lastAnswered: 0, withoutBodyUntil: 0 };
   }
 
   /** Repeats a pull until the cluster answers or refuses it, or `close` is called. */

@@ -30,13 +30,20 @@ export interface History {
 }
 
 export interface FollowOptions {
-  /** Continue after the operation that had this token, whatever `from`, `since` and `last` say. */
+  /** Continue after the operation or batch that had this token, whatever `from`, `since` and `last` say. */
   resumeToken?: string;
   /** Ends the iteration, without an error. */
   signal?: AbortSignal;
 }
 
 export interface Followed extends Operation {
+  resumeToken: string;
+}
+
+/** A part of the followed operations. It has none if it only reports progress. */
+export interface Batch {
+  operations: Followed[];
+  /** Continues after this batch, also in another process. */
   resumeToken: string;
 }
 
@@ -112,8 +119,10 @@ export async function subjects(cluster: Cluster, query: SubjectQuery, options: C
   };
 }
 
-/** The complete server-sent events of a response. Only the time without data counts towards the limit, not that of the caller. */
-async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGenerator<Map<string, string>> {
+type ServerEvent = Map<string, string>;
+
+/** The complete server-sent events in each piece of a response. Only the time without data counts towards the limit, not that of the caller. */
+async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGenerator<ServerEvent[]> {
   const reader = body.getReader();
   const decoder = new TextDecoder();
   // A `fetch` of the application may not pass the signal on. A stream that has failed needs no cancelling.
@@ -129,19 +138,44 @@ async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGen
     const lines = decoder.decode(value, { stream: true }).split("\n");
     lines[0] = rest + lines[0];
     rest = lines.pop() ?? "";
+    const complete: ServerEvent[] = [];
     for (const line of lines) {
       const colon = line.indexOf(":");
       if (colon >= 0) {
         event.set(line.slice(0, colon), line.slice(colon + 1).trim());
       } else {
-        yield event;
+        complete.push(event);
         event = new Map();
       }
+    }
+    yield complete;
+  }
+}
+
+/** Makes a batch of the events after `resumeToken`, up to the one that ends the stream with a failure. */
+function toBatch(address: string, arrived: readonly ServerEvent[], resumeToken: string): { batch: Batch; failure?: Failure } {
+  const batch: Batch = { operations: [], resumeToken };
+  for (const event of arrived) {
+    const name = event.get("event");
+    const data = event.get("data");
+    if (name === "problem") return { batch, failure: refusal(address, 400, data ?? "") };
+    if (name === "reconnect") return { batch, failure: new Failure(`${address}: ${event.get("")}`, "") };
+    batch.resumeToken = event.get("id") ?? batch.resumeToken;
+    if (name === undefined && data) batch.operations.push({ ...fromWire(JSON.parse(data) as WireOperation), resumeToken: batch.resumeToken });
+  }
+  return { batch };
+}
+
+export async function* follow(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Followed, void> {
+  for await (const { operations } of followBatches(cluster, selection, options)) {
+    for (const operation of operations) {
+      if (options.signal?.aborted) return;
+      yield operation;
     }
   }
 }
 
-export async function* follow(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Followed, void> {
+export async function* followBatches(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Batch, void> {
   const { signal } = options;
   checkFilter(selection, options);
   const mistake = options.resumeToken === undefined && strayKey("resumeToken", "the second argument", [selection, options]);
@@ -159,21 +193,17 @@ export async function* follow(cluster: Cluster, selection: Selection, options: F
       const response = await cluster.send(address, { action: "follow", path: "/v1/operations", query, headers }, limit.signal);
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
-      for await (const event of events(response.body, limit)) {
-        const name = event.get("event");
-        const data = event.get("data");
-        const id = event.get("id") ?? resumeToken;
-        if (name === "problem") throw refusal(address, 400, data ?? "");
-        if (name === "reconnect") throw new Failure(`${address}: ${event.get("")}`, "");
+      for await (const arrived of events(response.body, limit)) {
         if (signal?.aborted) return;
-        if (id !== resumeToken) {
-          resumeToken = id;
+        const { batch, failure: ending } = toBatch(address, arrived, resumeToken);
+        const isLast = batch.operations.some(({ index }) => index === selection.to);
+        if (batch.operations.length > 0 || batch.resumeToken !== resumeToken) {
+          resumeToken = batch.resumeToken;
           attempts = new Attempts(cluster);
+          yield batch;
         }
-        if (name !== undefined || !data) continue;
-        const operation = fromWire(JSON.parse(data) as WireOperation);
-        yield { ...operation, resumeToken };
-        if (operation.index === selection.to) return;
+        if (isLast) return;
+        if (ending) throw ending;
       }
     } catch (error) {
       failure = toFailure(address, error);

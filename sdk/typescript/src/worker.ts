@@ -3,13 +3,15 @@
 
 import * as clock from "./clock.js";
 import { aborted, type Cluster, Limit } from "./cluster.js";
-import { Consumer, duration, HOUR } from "./consumer.js";
+import { Consumer, delayDuration, duration, HOUR } from "./consumer.js";
 import { ParkError, RaftlogError, RetryAfterError } from "./errors.js";
+import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation } from "./operation.js";
 import { EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX, Pace } from "./pace.js";
 import { type Leased, Pulls } from "./pulls.js";
 import { checkFilter, type Filter } from "./read.js";
 import { describe, oneLine, trace } from "./thrown.js";
+import type { Traces } from "./traces.js";
 import { Turns } from "./turns.js";
 import { Warnings } from "./warnings.js";
 
@@ -25,6 +27,8 @@ export interface ConsumerSettings extends Filter {
   maxAttempts?: number;
   /** Fail an attempt whose handler takes longer, when its lease is next extended; 0 means no limit. It needs feature level 5. */
   attemptTimeout?: number;
+  /** Deliver no operation before its time plus this delay, of at most 400 days. It needs feature level 5, and a shorter one needs `update`. */
+  delay?: number;
   /** Allows another filter than the consumer has. Its entries are added at once, and others are removed when no worker has had them for ten minutes. */
   update?: boolean;
 }
@@ -135,6 +139,7 @@ export class Worker {
 
   constructor(
     cluster: Cluster,
+    private readonly traces: Traces,
     name: string,
     private readonly handler: Handler,
     private readonly options: ConsumeOptions,
@@ -177,23 +182,23 @@ export class Worker {
       throw new RangeError(`concurrency and leaseOperations are 1 to ${COUNT_MAX}`);
     }
     if (typeof this.#drain !== "number" || !(this.#drain >= 0)) throw new RangeError("drain is a number of milliseconds, and at least 0");
+    const { delay } = settings;
+    if (delay !== undefined && !(Number.isFinite(delay) && delay >= 0)) throw new RangeError("delay is a number of milliseconds, and at least 0");
+    // Every timeout would come at once.
+    const mistake = delay === undefined && strayKey("delay", "the settings", [this.options]);
+    if (mistake) throw new TypeError(mistake);
     checkFilter(settings, this.options);
     if (typeof this.handler !== "function") throw new TypeError("the handler is not a function: call consume(name, settings, handler, options)");
     if (isGenerator(this.handler)) throw new TypeError(NOT_A_GENERATOR);
   }
 
   async #declare(settings: ConsumerSettings, signal: AbortSignal | undefined): Promise<Pulls> {
-    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, attemptTimeout, ...same } = settings;
+    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, attemptTimeout, delay, ...same } = settings;
     // A short limit must not become 0, which would remove it.
     const limit = attemptTimeout === undefined ? undefined : Math.ceil(attemptTimeout);
     const durations = { lease_timeout: duration(leaseTimeout), backoff_min: duration(backoffMin), backoff_max: duration(backoffMax) };
-    const body = JSON.stringify({ ...same, ...durations, max_attempts: maxAttempts, attempt_timeout: duration(limit) });
+    const body = { ...same, ...durations, max_attempts: maxAttempts, attempt_timeout: duration(limit), delay: delayDuration(delay) };
     const timeouts = await this.#consumer.declare(body, signal);
-    // A leader of version 0.3.0 drops the setting without a word.
-    if (limit && limit !== timeouts.attempt) {
-      const problem = "the cluster has not taken attemptTimeout: upgrade all members, or leave it out";
-      throw new RaftlogError(`cannot declare consumer ${this.#consumer.name}: ${problem}`, "FEATURE_UNAVAILABLE");
-    }
     this.#attemptTimeout = timeouts.attempt || Infinity;
     return new Pulls(this.#consumer, settings, timeouts.lease, this.#closed.signal);
   }
@@ -336,7 +341,8 @@ export class Worker {
       }
       lease.waitsSince = undefined;
       lease.began ??= clock.now();
-      const result = await this.handler({ operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, signal });
+      const delivery = { operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, signal };
+      const result = await this.traces.within(operation.headers, () => this.handler(delivery));
       if (isGenerator(result)) {
         this.#fail(new TypeError(NOT_A_GENERATOR));
         break;

@@ -1,4 +1,4 @@
-// All tests but the workers' scenarios. They need `chromium`, `npm` and `openssl` on the PATH, and `raftctl` there or in RAFTCTL.
+// All tests but the workers' scenarios and traces. They need `chromium`, `npm` and `openssl` on the PATH, and `raftctl` there or in RAFTCTL.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

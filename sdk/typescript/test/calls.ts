@@ -21,6 +21,9 @@ export interface Call {
   lease_timeout_ms?: number;
   attempt_timeout_ms?: number;
   drain_ms?: number;
+  delay_ms?: number;
+  subject?: string;
+  resume_token?: string;
   handler?: number;
   outcome?: string;
 }
@@ -45,7 +48,7 @@ function view({ index, subject, text }: Operation): CallResult {
 async function consume(addresses: string, call: Call): Promise<CallResult> {
   const stop = new AbortController();
   const warnings: string[] = [];
-  const timeouts = { leaseTimeout: call.lease_timeout_ms, attemptTimeout: call.attempt_timeout_ms };
+  const timeouts = { leaseTimeout: call.lease_timeout_ms, attemptTimeout: call.attempt_timeout_ms, delay: call.delay_ms };
   stops.set(call.worker, stop);
   await new Client(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
     call.name ?? "",
@@ -73,7 +76,7 @@ async function consume(addresses: string, call: Call): Promise<CallResult> {
 async function make(addresses: string, call: Call): Promise<CallResult> {
   const client = clients.get(addresses) ?? new Client(addresses, { logger });
   clients.set(addresses, client);
-  const { timeout_ms: timeout, subjects, prefixes, from, wait } = call;
+  const { timeout_ms: timeout, subjects, prefixes, from, wait, name = "", subject = "" } = call;
   switch (call.call) {
     case "append": {
       const unchangedSince = Object.fromEntries((call.conditions ?? []).map((it) => [it.subject, it.unchanged_since]));
@@ -90,6 +93,24 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
         if (operations.push(view(operation)) === call.count) return { operations };
       }
       return { error: "TIMED_OUT" };
+    }
+    case "batches": {
+      const batches: CallResult[][] = [];
+      for await (const batch of client.followBatches({ subjects }, { resumeToken: call.resume_token, signal: AbortSignal.timeout(timeout) })) {
+        batches.push(batch.operations.map(view));
+        if (batches.flat().length >= (call.count ?? 0)) return { batches, resume_token: batch.resumeToken };
+      }
+      return { error: "TIMED_OUT" };
+    }
+    case "pause":
+      return { paused: (await client.pauseConsumer(name, { timeout })).paused };
+    case "resume":
+      return { paused: (await client.resumeConsumer(name, { timeout })).paused };
+    case "redeliver":
+      return { queues: await client.redeliver(name, subject, from ?? 0, { timeout }) };
+    case "explain": {
+      const found = await client.consumersOfSubject(subject, { timeout });
+      return { consumers: found.map((it) => ({ name: it.name, state: it.queue.state, index: it.queue.index ?? 0, scheduled: it.scheduled ?? 0 })) };
     }
     case "delivery":
       return (await nextDelivery.read()).value ?? {};

@@ -34,6 +34,21 @@ await test("each attempt has a new number, and version 0.3.0 gets no body until 
   assert.deepEqual(bodies, [body(1, 0), body(2, 0), body(3, 2), undefined, undefined, body(4, 2)]);
 });
 
+await test("the delay is rounded up, and travels in pulls", async () => {
+  const delays: unknown[] = [];
+  const fetch = (url: string, { body }: RequestInit): Promise<Response> => {
+    delays.push((JSON.parse(body as string) as { delay?: string }).delay);
+    return Promise.resolve(url.includes("/pull") ? problem(404, "NO_SUCH_CONSUMER") : Response.json({ lease_timeout: "1h", delay: "9600h" }));
+  };
+  const client = new Client("a:1", { fetch });
+  for (const [delay, sent] of [[undefined, undefined], [0, "0ms"], [1.1, "2ms"], [2_000_000_001, "2000001s"]] as const) {
+    await assert.rejects(client.consume("a", { start: "new", delay }, () => undefined), { reason: "NO_SUCH_CONSUMER" });
+    assert.deepEqual(delays.splice(0), [sent, sent]);
+  }
+  for (const delay of [-1, NaN, "30m"] as never[]) await assert.rejects(client.consume("a", { start: "new", delay }, () => undefined), RangeError);
+  await assert.rejects(client.consume("a", { start: "new" }, () => undefined, { delay: 1 } as never), /give delay in the settings/);
+});
+
 await test("retries at a change of leader stay prompt for a while, whatever Retry-After says", async () => {
   const attempts = new WorkerAttempts(new Cluster("a:1", {}));
   const delays = [];

@@ -159,9 +159,10 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
     }
   },
 
-  async "a worker does not pull unless the cluster has taken its attempt timeout"({ nodes, call }) {
+  async "a worker does not pull unless the cluster has taken its attempt timeout and its delay"({ nodes, call }) {
     nodes.begin();
     has(await call({ call: "consume", name: "old", concurrency: 1, attempt_timeout_ms: 1_000 }), { error: "FEATURE_UNAVAILABLE" });
+    has(await call({ call: "consume", name: "old", concurrency: 1, delay_ms: 0.1 }), { error: "FEATURE_UNAVAILABLE" });
     assert.equal(nodes.requests, 0);
   },
 };

@@ -50,7 +50,11 @@ func (c call) consume(ctx context.Context) (object, error) {
 		AttemptTimeout: time.Duration(c.AttemptTimeoutMs) * time.Millisecond,
 	}
 	drain := raftlog.WithDrain(time.Duration(c.DrainMs) * time.Millisecond)
-	err = client.Consume(ctx, c.Name, settings, c.handle, raftlog.WithConcurrency(c.Concurrency), drain)
+	options := []raftlog.ConsumeOption{raftlog.WithConcurrency(c.Concurrency), drain}
+	if c.DelayMs != nil {
+		options = append(options, raftlog.WithDelay(time.Duration(*c.DelayMs)*time.Millisecond))
+	}
+	err = client.Consume(ctx, c.Name, settings, c.handle, options...)
 	warnings.Lock()
 	defer warnings.Unlock()
 	return object{"warnings": warnings.all}, err
@@ -114,4 +118,26 @@ func (c call) control() object {
 		stop.(context.CancelFunc)()
 	}
 	return object{}
+}
+
+// steer makes the calls about a consumer.
+func (c call) steer(ctx context.Context, client *raftlog.Client) (object, error) {
+	switch c.Call {
+	case "pause":
+		consumer, err := client.PauseConsumer(ctx, c.Name)
+		return object{"paused": consumer.GetStatus().GetPaused()}, err
+	case "resume":
+		consumer, err := client.ResumeConsumer(ctx, c.Name)
+		return object{"paused": consumer.GetStatus().GetPaused()}, err
+	case "redeliver":
+		queues, err := client.Redeliver(ctx, c.Name, c.Subject, c.From)
+		return object{"queues": queues}, err
+	}
+	found, err := client.ConsumersOfSubject(ctx, c.Subject)
+	consumers := make([]object, len(found))
+	for at, it := range found {
+		state := strings.ToLower(strings.TrimPrefix(it.GetQueue().GetState().String(), "SUBJECT_STATE_"))
+		consumers[at] = object{"name": it.GetName(), "state": state, "index": it.GetQueue().GetIndex(), "scheduled": it.GetStatus().GetScheduled()}
+	}
+	return object{"consumers": consumers}, err
 }

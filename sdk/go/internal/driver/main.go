@@ -35,11 +35,14 @@ type call struct {
 	From               uint64
 	Count              int
 	Query              string
+	Subject            string
+	ResumeToken        string `json:"resume_token"`
 
 	Name, Worker, Outcome, Address string
 	Update, Stubborn               bool
-	AttemptTimeoutMs               int64 `json:"attempt_timeout_ms"`
-	DrainMs                        int64 `json:"drain_ms"`
+	AttemptTimeoutMs               int64  `json:"attempt_timeout_ms"`
+	DrainMs                        int64  `json:"drain_ms"`
+	DelayMs                        *int64 `json:"delay_ms"`
 	Concurrency                    int
 	LeaseTimeoutMs                 int64 `json:"lease_timeout_ms"`
 	Handler                        uint64
@@ -86,7 +89,7 @@ func main() {
 func (c call) run(client *raftlog.Client) (object, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.TimeoutMs)*time.Millisecond)
 	defer cancel()
-	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, From: c.From}
+	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, From: c.From, ResumeToken: c.ResumeToken}
 	switch c.Call {
 	case "append":
 		return c.append(ctx, client)
@@ -104,6 +107,10 @@ func (c call) run(client *raftlog.Client) (object, error) {
 			}
 		}
 		return object{"operations": describe(operations)}, nil
+	case "batches":
+		return c.batches(ctx, client, selection)
+	case "pause", "resume", "redeliver", "explain":
+		return c.steer(ctx, client)
 	case "consume":
 		return c.consume(ctx)
 	case "delivery", "finish", "cancelled", "stop":
@@ -113,6 +120,21 @@ func (c call) run(client *raftlog.Client) (object, error) {
 		return object{"result": string(answer.Result), "index": answer.Index}, err
 	}
 	return nil, errors.New("unknown call " + c.Call)
+}
+
+func (c call) batches(ctx context.Context, client *raftlog.Client, selection raftlog.Selection) (object, error) {
+	var batches [][]object
+	count := 0
+	for batch, err := range client.WatchBatches(ctx, selection) {
+		if err != nil {
+			return nil, err
+		}
+		batches = append(batches, describe(batch.Operations))
+		if count += len(batch.Operations); count >= c.Count {
+			return object{"batches": batches, "resume_token": batch.ResumeToken}, nil
+		}
+	}
+	return nil, errors.New("the watch has ended")
 }
 
 func (c call) append(ctx context.Context, client *raftlog.Client) (object, error) {

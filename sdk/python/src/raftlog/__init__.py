@@ -39,8 +39,8 @@ from ._machine import (
 )
 from ._server import serve
 from ._timers import Timers
-from ._types import Appended, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
-from .v1.consumers_pb2 import Consumer, Queue, QueueState
+from ._types import Appended, Batch, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
+from .v1.consumers_pb2 import Consumer, Queue, QueueState, SubjectProgress, SubjectState
 
 __all__ = [
     "AppendError",
@@ -48,6 +48,7 @@ __all__ = [
     "ApplyError",
     "AsyncClient",
     "AsyncWatch",
+    "Batch",
     "Client",
     "ConditionFailedError",
     "ConditionTooOldError",
@@ -82,6 +83,8 @@ __all__ = [
     "RetryAfterError",
     "StateMachine",
     "SubjectPage",
+    "SubjectProgress",
+    "SubjectState",
     "Timers",
     "Watch",
     "serve",

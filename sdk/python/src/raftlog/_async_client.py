@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import datetime
 
 from . import _append, _consumers, _query, _subjects
@@ -17,7 +17,8 @@ from ._handlers import Delivery, Tasks
 from ._logger import Logger
 from ._reader import Reader, read_request, watch_request
 from ._shared import DEFAULT_TIMEOUT, Shared
-from ._types import Appended, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._traces import Traces
+from ._types import Appended, Batch, History, NewOperation, Operation, QueryAnswer, SubjectPage
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -30,6 +31,9 @@ class AsyncClient:
     `https://`. `timeout` is the default time limit of a call in seconds, including its retries. `logger` gets the
     warnings about outages, handlers and credentials, in place of the logger `raftlog`.
 
+    With `traces`, an append stores the current context of OpenTelemetry in the headers `traceparent` and `tracestate`,
+    and a handler runs in the context of its operation.
+
     Each event loop gets its own connections. They are closed with the loop, and when the client is dropped.
     """
 
@@ -40,7 +44,9 @@ class AsyncClient:
         credentials: Credentials | None = None,
         timeout: float = DEFAULT_TIMEOUT,
         logger: Logger | None = None,
+        traces: bool = False,
     ) -> None:
+        self._traces = Traces() if traces else None
         self._shared = Shared(addresses, credentials, timeout, logger)
         weakref.finalize(self, self._shared.close).atexit = False
 
@@ -95,6 +101,8 @@ class AsyncClient:
         message, size = _append.prepare(operations, conditions, idempotency_key)
         loop = running_loop()
         submission = Submission(message, size, wait, loop.time() + self._shared.limit(timeout))
+        if traces := self._traces:
+            return await traces.append(self._shared.sender(loop), submission, traces.current())
         return await _append.append(self._shared.sender(loop), submission)
 
     async def read(
@@ -197,7 +205,8 @@ class AsyncClient:
         `Error` if the cluster refuses it, as with `NO_SUCH_CONSUMER`, `CONSUMER_DIFFERS` or `FORBIDDEN`.
         """
         declaration = _consumers.declaration(name, settings)
-        worker = Worker(self._shared, declaration, Tasks(handler), concurrency, lease_operations, stop, drain)
+        handlers = Tasks(handler, self._traces)
+        worker = Worker(self._shared, declaration, handlers, concurrency, lease_operations, stop, drain)
         await worker.run(running_loop())
 
     async def declare_consumer(
@@ -254,6 +263,25 @@ class AsyncClient:
         """Sets a new start, as in `ConsumerSettings`, and forgets all queues and leases."""
         return await _consumers.reset(self._cluster(), name, start, self._shared.limit(timeout))
 
+    async def pause_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+        """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
+        return await _consumers.pause(self._cluster(), name, self._shared.limit(timeout))
+
+    async def resume_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+        """Ends the pause of a consumer. A declaration does not end it."""
+        return await _consumers.resume(self._cluster(), name, self._shared.limit(timeout))
+
+    async def redeliver(self, name: str, subject: str, from_index: int, *, timeout: float | None = None) -> int:
+        """Delivers the operations of a subject again from this index on, once a running lease has ended.
+
+        Returns the number of changed queues: 1, or 0 if all these operations were still to be delivered.
+        """
+        return await _consumers.redeliver(self._cluster(), name, subject, from_index, self._shared.limit(timeout))
+
+    async def consumers_of_subject(self, subject: str, *, timeout: float | None = None) -> list[Consumer]:
+        """The consumers whose filter has this subject. The `queue` of each says how far it is with the subject."""
+        return await _consumers.of_subject(self._cluster(), subject, self._shared.limit(timeout))
+
     def _cluster(self) -> Cluster:
         return self._shared.sender(running_loop()).cluster
 
@@ -280,6 +308,18 @@ class AsyncWatch:
                 return operation
             await self._reader.receive(self._client._shared.sender(running_loop()).cluster)
         raise StopAsyncIteration
+
+    async def batches(self) -> AsyncIterator[Batch]:
+        """Iterates over the operations in batches, as they have arrived. It never waits to fill a batch.
+
+        Store the resume token of a batch in the same transaction as its effects. Do that for a batch without operations
+        too, so that the position of a rare subject does not fall out of retention.
+        """
+        while not self._reader.is_exhausted:
+            if (batch := self._reader.take_batch()) is not None:
+                yield batch
+            else:
+                await self._reader.receive(self._client._cluster())
 
     async def __aenter__(self) -> AsyncWatch:
         return self

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 
 from . import _append, _consumers, _process, _query, _subjects
@@ -19,7 +19,8 @@ from ._reader import Reader, read_request, watch_request
 from ._retry import TIMED_OUT
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._thread_loop import Signal, ThreadLoop
-from ._types import Appended, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._traces import Traces
+from ._types import Appended, Batch, History, NewOperation, Operation, QueryAnswer, SubjectPage
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -50,6 +51,9 @@ class Client:
     `https://`. `timeout` is the default time limit of a call in seconds, including its retries. `logger` gets the
     warnings about outages, handlers and credentials, in place of the logger `raftlog`.
 
+    With `traces`, an append stores the current context of OpenTelemetry in the headers `traceparent` and `tracestate`,
+    and a handler runs in the context of its operation.
+
     Each process gets its own connections, so the client can be used before and after a fork. They are closed when the
     client is dropped.
     """
@@ -61,7 +65,9 @@ class Client:
         credentials: Credentials | None = None,
         timeout: float = DEFAULT_TIMEOUT,
         logger: Logger | None = None,
+        traces: bool = False,
     ) -> None:
+        self._traces = Traces() if traces else None
         self._shared = Shared(addresses, credentials, timeout, logger)
         weakref.finalize(self, self._shared.close).atexit = False
 
@@ -143,6 +149,9 @@ class Client:
         message, size = _append.prepare(operations, conditions, idempotency_key)
         timeout = self._shared.limit(timeout)
         submission = Submission(message, size, wait, monotonic() + timeout)
+        if traces := self._traces:
+            context = traces.current()
+            return self._run(lambda sender: traces.append(sender, submission, context), timeout, appends=True)
         return self._run(lambda sender: _append.append(sender, submission), timeout, appends=True)
 
     def read(
@@ -217,7 +226,8 @@ class Client:
         Handlers run on up to `concurrency` threads. They are not interrupted: a slow one looks at `Delivery.cancelled`.
         """
         declaration = _consumers.declaration(name, settings)
-        worker = Worker(self._shared, declaration, Threads(handler), concurrency, lease_operations, stop, drain)
+        handlers = Threads(handler, self._traces)
+        worker = Worker(self._shared, declaration, handlers, concurrency, lease_operations, stop, drain)
         try:
             self._run(lambda sender: worker.run(sender.cluster.loop), self._shared.limit(None), reads=True)
         except (KeyboardInterrupt, SystemExit):
@@ -283,6 +293,29 @@ class Client:
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.reset(sender.cluster, name, start, limit), limit)
 
+    def pause_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+        """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
+        limit = self._shared.limit(timeout)
+        return self._run(lambda sender: _consumers.pause(sender.cluster, name, limit), limit)
+
+    def resume_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+        """Ends the pause of a consumer. A declaration does not end it."""
+        limit = self._shared.limit(timeout)
+        return self._run(lambda sender: _consumers.resume(sender.cluster, name, limit), limit)
+
+    def redeliver(self, name: str, subject: str, from_index: int, *, timeout: float | None = None) -> int:
+        """Delivers the operations of a subject again from this index on, once a running lease has ended.
+
+        Returns the number of changed queues: 1, or 0 if all these operations were still to be delivered.
+        """
+        limit = self._shared.limit(timeout)
+        return self._run(lambda sender: _consumers.redeliver(sender.cluster, name, subject, from_index, limit), limit)
+
+    def consumers_of_subject(self, subject: str, *, timeout: float | None = None) -> list[Consumer]:
+        """The consumers whose filter has this subject. The `queue` of each says how far it is with the subject."""
+        limit = self._shared.limit(timeout)
+        return self._run(lambda sender: _consumers.of_subject(sender.cluster, subject, limit), limit)
+
 
 class Watch:
     """Operations in the order of the log. Its stream is closed at the end of `with`, or when it is dropped."""
@@ -307,6 +340,15 @@ class Watch:
                 return operation
             self._client._run(lambda sender: reader.receive(sender.cluster), reader.timeout, reads=True)
         raise StopIteration
+
+    def batches(self) -> Iterator[Batch]:
+        """Iterates over the operations in batches, see `AsyncWatch.batches`."""
+        reader = self._reader
+        while not reader.is_exhausted:
+            if (batch := reader.take_batch()) is not None:
+                yield batch
+            else:
+                self._client._run(lambda sender: reader.receive(sender.cluster), reader.timeout, reads=True)
 
     def __enter__(self) -> Watch:
         return self

@@ -39,6 +39,8 @@ UNANSWERED = {StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.C
 # After these, a new connection to the same address may reach a better member, as through a Kubernetes Service.
 RECONNECT_REASONS = {"", "NO_LEADER", "NO_REPLICATOR", "STOPPING"}
 CLOSED = "the client is closed"
+# A node knows these methods and services only if it supports this feature level.
+FEATURE_LEVELS = {"Append": 3, "Consumers": 4, "PauseConsumer": 5, "ResumeConsumer": 5, "Redeliver": 5}
 
 
 def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
@@ -139,8 +141,8 @@ class Cluster:
             await self._wait(connection, answer, timeout + GRPC_DELAY_MAX, GET_STATUS if connection.is_bulk else None)
             return self._decode(connection, self._checked(connection, answer), response)
         except Failure as failure:
-            if failure.kind is Kind.NOT_A_NODE and (method == "Append" or service == "Consumers"):
-                failure = await self._too_old(connection, failure, 3 if method == "Append" else 4)
+            if failure.kind is Kind.NOT_A_NODE and (level := FEATURE_LEVELS.get(method) or FEATURE_LEVELS.get(service)):
+                failure = await self._too_old(connection, failure, level)
             raise self.failed(connection, failure) from None
         except Exception as error:
             raise self.failed(connection, unexpected(Kind.UNKNOWN, connection.address, error)) from None

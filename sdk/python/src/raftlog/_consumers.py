@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Literal
 
 from google.protobuf.message import Message
@@ -32,8 +33,14 @@ ACTIONS = {
     "RetryQueues": "retry the queues",
     "DropOperations": "drop the operations",
     "ResetConsumer": "reset the consumer",
+    "PauseConsumer": "pause the consumer",
+    "ResumeConsumer": "resume the consumer",
+    "Redeliver": "redeliver",
+    "GetStatus": "get the status",
 }
 CALLS_OF_RUNNING_WORKERS = {"Pull", "Acknowledge"}
+# A delay is rounded up to milliseconds, but not for the error of a float, which is beyond this decimal place.
+DELAY_DECIMALS = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +76,12 @@ class ConsumerSettings:
 
     A cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
     """
+    delay: float | timedelta | None = None
+    """Delivers no operation before its time plus this delay, of at most 400 days. The default is 0.
+
+    A shorter delay than the consumer has needs `update`. A cluster below feature level 5 refuses a delay with
+    `FEATURE_UNAVAILABLE`.
+    """
 
 
 def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequest:
@@ -95,8 +108,16 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         max_attempts=settings.max_attempts,
         owner=settings.owner,
         attempt_timeout_milliseconds=attempt_timeout,
+        delay_milliseconds=None if settings.delay is None else _delay_milliseconds(settings.delay),
     )
     return pb.DeclareConsumerRequest(name=name, settings=message, update=settings.update)
+
+
+def _delay_milliseconds(delay: float | timedelta) -> int:
+    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+    if not 0 <= seconds < math.inf:
+        raise ValueError("the delay of a consumer is a number of seconds, and at least 0")
+    return math.ceil(round(seconds * 1000, DELAY_DECIMALS))
 
 
 def _texts(given: str | Iterable[str] | None) -> list[str]:
@@ -162,11 +183,19 @@ async def repeat(
 
 async def declare(cluster: Cluster, request: pb.DeclareConsumerRequest, timeout: float) -> pb.Consumer:
     consumer = (await call(cluster, request, pb.DeclareConsumerResponse, timeout)).consumer
-    # Version 0.3.0 drops the setting without a word.
-    if request.settings.attempt_timeout_milliseconds not in (0, consumer.settings.attempt_timeout_milliseconds):
-        problem = "the cluster has not taken attempt_timeout: upgrade all members, or leave it out"
+    if setting := _dropped_setting(request.settings, consumer.settings):
+        problem = f"the cluster has not taken {setting}: upgrade all members, or leave it out"
         raise Error(f"cannot declare the consumer: {problem}", "FEATURE_UNAVAILABLE")
     return consumer
+
+
+def _dropped_setting(declared: pb.ConsumerSettings, taken: pb.ConsumerSettings) -> str | None:
+    """Version 0.3.0 drops these without a word. A longer delay stays while a shorter one waits for other workers."""
+    if taken.delay_milliseconds < declared.delay_milliseconds:
+        return "delay"
+    if declared.attempt_timeout_milliseconds not in (0, taken.attempt_timeout_milliseconds):
+        return "attempt_timeout"
+    return None
 
 
 async def get(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
@@ -175,6 +204,14 @@ async def get(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
 
 async def list_all(cluster: Cluster, timeout: float) -> list[pb.Consumer]:
     return list((await call(cluster, pb.ListConsumersRequest(), pb.ListConsumersResponse, timeout)).consumers)
+
+
+async def of_subject(cluster: Cluster, subject: str, timeout: float) -> list[pb.Consumer]:
+    answer = await call(cluster, pb.ListConsumersRequest(subject=subject), pb.ListConsumersResponse, timeout)
+    if not all(consumer.HasField("queue") for consumer in answer.consumers):
+        problem = "the cluster has ignored the subject: upgrade all members"
+        raise Error(f"cannot list the consumers: {problem}", "FEATURE_UNAVAILABLE")
+    return list(answer.consumers)
 
 
 async def delete(cluster: Cluster, name: str, timeout: float) -> None:
@@ -213,3 +250,16 @@ async def drop(cluster: Cluster, name: str, indexes: Iterable[int], timeout: flo
 async def reset(cluster: Cluster, name: str, start: Start, timeout: float) -> pb.Consumer:
     request = pb.ResetConsumerRequest(name=name, start=_start(start))
     return (await call(cluster, request, pb.ResetConsumerResponse, timeout)).consumer
+
+
+async def pause(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
+    return (await call(cluster, pb.PauseConsumerRequest(name=name), pb.PauseConsumerResponse, timeout)).consumer
+
+
+async def resume(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
+    return (await call(cluster, pb.ResumeConsumerRequest(name=name), pb.ResumeConsumerResponse, timeout)).consumer
+
+
+async def redeliver(cluster: Cluster, name: str, subject: str, from_index: int, timeout: float) -> int:
+    request = pb.RedeliverRequest(name=name, subject=subject, from_index=from_index)
+    return (await call(cluster, request, pb.RedeliverResponse, timeout)).queues

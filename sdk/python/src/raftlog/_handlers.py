@@ -7,6 +7,7 @@ import inspect
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
@@ -14,6 +15,7 @@ from ._clock import Moment, monotonic
 from ._loop import Loop, post
 from ._pace import EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX
 from ._plain_channel import Worker as Thread
+from ._traces import Traces
 from ._turns import Turns
 from ._types import Operation, to_operation
 from .v1 import consumers_pb2 as pb
@@ -199,10 +201,15 @@ async def _result_of(job: Future[object]) -> object:
         return await result
 
 
+def _scope(traces: Traces | None, delivery: Delivery) -> AbstractContextManager[None]:
+    return traces.scope(delivery.operation.headers) if traces else nullcontext()
+
+
 class Tasks:
-    def __init__(self, handler: Callable[[Delivery], object]) -> None:
+    def __init__(self, handler: Callable[[Delivery], object], traces: Traces | None) -> None:
         _check_handler(handler)
         self._handler = handler
+        self._traces = traces
 
     def start(self, loop: Loop, turns: Turns, lease: Lease, ended: Callable[[], None]) -> None:
         lease.task = loop.create_task(self._handle(turns, lease))
@@ -216,7 +223,8 @@ class Tasks:
                 lease.waits_since = None
                 if not (delivery := lease.next()):
                     return
-                await self._call(delivery)
+                with _scope(self._traces, delivery):
+                    await self._call(delivery)
                 lease.succeed()
         except (Exception, asyncio.CancelledError) as error:
             lease.fail(error)
@@ -237,11 +245,12 @@ class Tasks:
 
 
 class Threads:
-    def __init__(self, handler: Callable[[Delivery], object]) -> None:
+    def __init__(self, handler: Callable[[Delivery], object], traces: Traces | None) -> None:
         _check_handler(handler)
         if inspect.iscoroutinefunction(handler):
             raise HandlerTypeError(NOT_BLOCKING)
         self._handler = handler
+        self._traces = traces
         self._idle: list[Thread] = []
         self._is_closed = False
 
@@ -251,7 +260,8 @@ class Threads:
         def job() -> None:
             try:
                 while delivery := lease.next():
-                    self._call(delivery)
+                    with _scope(self._traces, delivery):
+                        self._call(delivery)
                     lease.succeed()
             except BaseException as error:
                 lease.fail(error)

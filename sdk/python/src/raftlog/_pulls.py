@@ -52,6 +52,7 @@ class Pulls:
             name=self._declaration.name,
             worker=self._declaration.worker,
             filter=settings.filter if settings.HasField("filter") else None,
+            delay_milliseconds=settings.delay_milliseconds if settings.HasField("delay_milliseconds") else None,
             number=self._number,
             last_answered=self._last_answered,
             wait_milliseconds=round(wait * 1000),

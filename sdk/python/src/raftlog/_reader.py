@@ -15,7 +15,7 @@ from ._connections import Connection
 from ._errors import Error, NoLongerHeldError, OtherPastError, TimedOutError, number
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
-from ._types import History, Operation, to_micros, to_operation
+from ._types import Batch, History, Operation, to_micros, to_operation
 from .v1.operation_log_pb2 import LoggedOperation, ReadRequest, ReadResponse, WatchRequest, WatchResponse
 
 # A watch gets a message every 5 seconds, also while nothing happens. The limit doubles each time that it is
@@ -121,6 +121,8 @@ class Reader:
         self._next = 0 if self._token else max(request.from_index, 1)
         # Each with the value of `resume_token` once it is taken, if that changes.
         self._received: deque[tuple[Operation, str | None]] = deque()
+        # A message without operations has moved `resume_token` since the caller last looked.
+        self._has_progress = False
         self._stream: _OpenStream | None = None
         # Done when the call of `receive` that is in progress has ended.
         self._receiving: asyncio.Future[None] | None = None
@@ -136,11 +138,21 @@ class Reader:
 
     def take(self) -> Operation | None:
         """The next operation that has arrived."""
+        self._has_progress = False
         if self._is_closed or not self._received:
             return None
         operation, token = self._received.popleft()
         self.resume_token = token or self.resume_token
         return operation
+
+    def take_batch(self) -> Batch | None:
+        """All operations that have arrived, or the progress without any."""
+        has_progress = self._has_progress
+        operations = list(iter(self.take, None))
+        if not operations:
+            return Batch([], self.resume_token, self.searched_through) if has_progress else None
+        # After operations without tokens, an earlier token would repeat them.
+        return Batch(operations, self.resume_token if operations[-1].resume_token else None, self.searched_through)
 
     def close(self) -> None:
         """Any thread may call this, also in a finalizer."""
@@ -160,7 +172,7 @@ class Reader:
         return History(operations, self.searched_through)
 
     async def receive(self, cluster: Cluster) -> None:
-        """Waits until operations have arrived, or the end. It can be called again after it was cancelled.
+        """Waits for operations, progress or the end. It can be called again after it was cancelled.
 
         On another loop or in a fork, it continues with a new stream.
         """
@@ -180,7 +192,7 @@ class Reader:
 
     async def _search(self, cluster: Cluster) -> None:
         search = None
-        while not self._received and not self._has_ended:
+        while not self._received and not self._has_progress and not self._has_ended:
             search = search or Search(cluster.count, self.timeout)
             began = monotonic()
             try:
@@ -278,6 +290,7 @@ class Reader:
             tokens = [*(operation.resume_token for operation in operations[:-1]), token or operations[-1].resume_token]
             self._received.extend(zip(operations, tokens, strict=True))
         elif token:
+            self._has_progress = token != self.resume_token
             self.resume_token = token
         self._token = token or self._token
         self._next = following

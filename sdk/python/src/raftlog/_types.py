@@ -94,6 +94,17 @@ class History:
 
 
 @dataclass(frozen=True, slots=True)
+class Batch:
+    """A part of a watch. It has no operations if it only reports progress."""
+
+    operations: Sequence[Operation]
+    resume_token: str | None
+    """Continues a watch after this batch, also in another process. Only version 0.1.0 may give none."""
+    searched_through: int
+    """All selected operations up to this index were returned."""
+
+
+@dataclass(frozen=True, slots=True)
 class ListedSubject:
     """A subject, with the index and the time of its latest operation."""
 

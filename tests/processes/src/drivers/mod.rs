@@ -8,6 +8,10 @@
 //! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
 //! | `read` | `subjects`, `prefixes`, `from` | `operations` (`index`, `subject`, `data`), `searched_through` |
 //! | `watch` | the same, and `count` | `operations` |
+//! | `batches` | `subjects`, `resume_token`, `count` | the first `batches` of a watch with that many operations, and the last `resume_token` |
+//! | `pause`, `resume` | `name` | `paused` |
+//! | `redeliver` | `name`, `subject`, `from` | `queues` |
+//! | `explain` | `subject` | `consumers` (`name`, `state`, `index`, `scheduled`) |
 //! | `query` | `query` | `result`, `index` |
 //! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
 //! | `stop` | `worker` | |
@@ -15,8 +19,8 @@
 //! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `fail`, `panic`, `park` or `delay` (for a day) | |
 //! | `cancelled` | `handler` | when it is cancelled |
 //!
-//! `consume` may also have `update`, `attempt_timeout_ms`, `drain_ms`, another `address`, and `stubborn`, with which handlers ignore their
-//! cancellation. The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
+//! `consume` may also have `update`, `attempt_timeout_ms`, `delay_ms`, `drain_ms`, another `address`, and `stubborn`, with which handlers
+//! ignore their cancellation. The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
 //!
 //! A failure has a reason in `error`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
 //! after a failed condition `subject` and `index`.

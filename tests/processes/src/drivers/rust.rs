@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use raftlog_client::consumer::Consumer;
 use raftlog_client::{
     Append, AppendError, Client, Endpoint, Error, LoggedOperation, NewOperation, Options, Selection, WaitFor,
 };
@@ -41,6 +42,8 @@ impl Clients {
             "append" => return append(&client, call).await,
             "read" => read(&client, call).await,
             "watch" => watch(&client, call).await,
+            "batches" => batches(&client, call).await,
+            "pause" | "resume" | "redeliver" | "explain" => steer(&client, call).await,
             "query" => {
                 let answer = client.query(text(&call["query"]), false).await;
                 answer.map(|it| json!({"result": String::from_utf8_lossy(&it.result), "index": it.index}))
@@ -124,6 +127,50 @@ async fn watch(client: &Client, call: &Value) -> Result<Value, Error> {
     }
     operations.truncate(count);
     Ok(json!({"operations": listed(&operations)}))
+}
+
+async fn batches(client: &Client, call: &Value) -> Result<Value, Error> {
+    let count = usize::try_from(number(&call["count"])).expect("a small number");
+    let selection = match call["resume_token"].as_str() {
+        Some(token) => selection(call).resume(token),
+        None => selection(call),
+    };
+    let mut watch = client.log().watch_selected(selection, false);
+    let mut batches = Vec::new();
+    loop {
+        let batch = watch.next_or_progress().await?.expect("a watch has no end");
+        batches.push(listed(&batch.operations));
+        if batches.iter().map(Vec::len).sum::<usize>() >= count {
+            return Ok(json!({"batches": batches, "resume_token": batch.resume_token}));
+        }
+    }
+}
+
+/// Makes the calls about a consumer.
+async fn steer(client: &Client, call: &Value) -> Result<Value, Error> {
+    let name = text(&call["name"]);
+    let subject = text(&call["subject"]);
+    let paused = |consumer: Consumer| json!({"paused": consumer.status.unwrap_or_default().paused});
+    match text(&call["call"]).as_str() {
+        "pause" => client.pause_consumer(name).await.map(paused),
+        "resume" => client.resume_consumer(name).await.map(paused),
+        "redeliver" => {
+            let queues = client.redeliver(name, subject, number(&call["from"])).await?;
+            Ok(json!({"queues": queues}))
+        }
+        _ => {
+            let found = client.consumers_of_subject(subject).await?;
+            let consumers: Vec<_> = found.into_iter().map(progress).collect();
+            Ok(json!({"consumers": consumers}))
+        }
+    }
+}
+
+fn progress(consumer: Consumer) -> Value {
+    let queue = consumer.queue.unwrap_or_default();
+    let state = queue.state().as_str_name().trim_start_matches("SUBJECT_STATE_");
+    let scheduled = consumer.status.unwrap_or_default().scheduled();
+    json!({"name": consumer.name, "state": state.to_lowercase(), "index": queue.index, "scheduled": scheduled})
 }
 
 fn selection(call: &Value) -> Selection {

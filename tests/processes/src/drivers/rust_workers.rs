@@ -48,6 +48,10 @@ impl Workers {
             .attempt_timeout(Duration::from_millis(number(&call["attempt_timeout_ms"])))
             .stop_timeout(Duration::from_millis(number(&call["drain_ms"])));
         let worker = items(&call["prefixes"]).map(text).fold(worker, Worker::prefix);
+        let worker = match call["delay_ms"].as_u64() {
+            Some(delay) => worker.delay(Duration::from_millis(delay)),
+            None => worker,
+        };
         let stop = self.stop(call);
         let call = Arc::new(call.clone());
         let handler = move |delivery| Arc::clone(&self).handle(Arc::clone(&call), delivery);

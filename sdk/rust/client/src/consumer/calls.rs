@@ -20,6 +20,11 @@ const PROMPT_DELAY: Duration = Duration::from_millis(50);
 const PROMPT_RETRIES_MAX: u32 = 60;
 /// The first feature level with consumers.
 const FEATURE_LEVEL: u32 = 4;
+/// Only nodes that support this feature level know the calls with the following actions.
+const STEERING_FEATURE_LEVEL: u32 = 5;
+const PAUSE: &str = "pause the consumer";
+const RESUME: &str = "resume the consumer";
+const REDELIVER: &str = "redeliver";
 
 /// The end of a call without success.
 #[derive(Debug)]
@@ -52,7 +57,8 @@ impl Client {
         client
     }
 
-    /// Creates a consumer, or changes its settings. It is refused with `CONSUMER_DIFFERS` if the consumer has another order or filter.
+    /// Creates a consumer, or changes its settings. It is refused with `CONSUMER_DIFFERS` if the consumer has another order or filter,
+    /// and with `FEATURE_UNAVAILABLE` if the cluster has not taken its delay or its attempt timeout.
     pub async fn declare_consumer(
         &self,
         request: v1::DeclareConsumerRequest,
@@ -65,10 +71,20 @@ impl Client {
         request: v1::DeclareConsumerRequest,
     ) -> Result<v1::DeclareConsumerResponse, Failed> {
         let call = self.consumers_call("declare the consumer", Writes::Consumer);
-        self.attempt_consumers(call, request, |mut service, request| async move {
+        let declared = request.settings.clone().unwrap_or_default();
+        let answer = self.attempt_consumers(call, request, |mut service, request| async move {
             service.declare_consumer(request).await
+        });
+        let answer = answer.await?;
+        let Some(setting) = dropped_setting(&declared, &answer) else {
+            return Ok(answer);
+        };
+        let problem = format!("the cluster has not taken {setting}: upgrade all members, or leave it out");
+        Err(Failed {
+            error: feature_unavailable(call.action, &problem),
+            is_refused: true,
+            has_no_node: false,
         })
-        .await
     }
 
     /// The settings and the status of a consumer, from the leader. It is refused with `NO_SUCH_CONSUMER` if there is none.
@@ -83,8 +99,23 @@ impl Client {
 
     /// The consumers that this client may view, by name.
     pub async fn list_consumers(&self) -> Result<Vec<v1::Consumer>, Error> {
+        self.send_list(v1::ListConsumersRequest::default()).await
+    }
+
+    /// The consumers whose filter has this subject. The `queue` of each says how far it is with the subject. The call is refused with
+    /// `FEATURE_UNAVAILABLE` if a member of version 0.3.0 has ignored the subject.
+    pub async fn consumers_of_subject(&self, subject: impl Into<String>) -> Result<Vec<v1::Consumer>, Error> {
+        let subject = Some(subject.into());
+        let consumers = self.send_list(v1::ListConsumersRequest { subject }).await?;
+        if consumers.iter().any(|consumer| consumer.queue.is_none()) {
+            let problem = "the cluster has ignored the subject: upgrade all members";
+            return Err(feature_unavailable("list the consumers", problem));
+        }
+        Ok(consumers)
+    }
+
+    async fn send_list(&self, request: v1::ListConsumersRequest) -> Result<Vec<v1::Consumer>, Error> {
         let call = self.consumers_call("list the consumers", Writes::Nothing);
-        let request = v1::ListConsumersRequest {};
         let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.list_consumers(request).await
         });
@@ -210,6 +241,46 @@ impl Client {
         present(answer.await?.consumer)
     }
 
+    /// Gives no new leases until [`Client::resume_consumer`]. Running leases finish. It needs feature level 5.
+    pub async fn pause_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
+        let call = self.consumers_call(PAUSE, Writes::Consumer);
+        let request = v1::PauseConsumerRequest { name: name.into() };
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.pause_consumer(request).await
+        });
+        present(answer.await?.consumer)
+    }
+
+    /// Ends the pause of a consumer. A declaration does not end it.
+    pub async fn resume_consumer(&self, name: impl Into<String>) -> Result<v1::Consumer, Error> {
+        let call = self.consumers_call(RESUME, Writes::Consumer);
+        let request = v1::ResumeConsumerRequest { name: name.into() };
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.resume_consumer(request).await
+        });
+        present(answer.await?.consumer)
+    }
+
+    /// Delivers the operations of a subject again from this index on, once a running lease has ended. Returns the number of changed
+    /// queues: 1, or 0 if all these operations were still to be delivered.
+    pub async fn redeliver(
+        &self,
+        name: impl Into<String>,
+        subject: impl Into<String>,
+        from_index: u64,
+    ) -> Result<u32, Error> {
+        let call = self.consumers_call(REDELIVER, Writes::Consumer);
+        let request = v1::RedeliverRequest {
+            name: name.into(),
+            subject: subject.into(),
+            from_index,
+        };
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.redeliver(request).await
+        });
+        Ok(answer.await?.queues)
+    }
+
     pub(super) fn consumers_call(&self, action: &'static str, writes: Writes) -> Call {
         Call {
             action,
@@ -259,7 +330,7 @@ impl Client {
                     let attempt = async {
                         match method(service, request).await {
                             Err(status) if self.is_outage_of_proxy(&status) => Err(as_outage(&status)),
-                            Err(status) => Err(explain_old_node(&channel, status).await),
+                            Err(status) => Err(explain_old_node(&channel, call.action, status).await),
                             answer => answer,
                         }
                     };
@@ -323,18 +394,43 @@ fn as_outage(denial: &Status) -> Status {
     Status::unavailable(format!("a proxy denies the call: {}", describe(denial)))
 }
 
-/// A node that does not know the service keeps its cluster below the feature level. If it knows that level, a gateway has answered.
-async fn explain_old_node(channel: &Connection, status: Status) -> Status {
+/// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has answered.
+async fn explain_old_node(channel: &Connection, action: &str, status: Status) -> Status {
+    let (level, feature) = match action {
+        PAUSE | RESUME | REDELIVER => (STEERING_FEATURE_LEVEL, "this call"),
+        _ => (FEATURE_LEVEL, "consumers"),
+    };
     if status.code() == Code::Unimplemented
         && reason_of(&status).is_empty()
         && let Ok(answer) = status_through(channel.clone()).await
-        && answer.feature_level_max < FEATURE_LEVEL
+        && answer.feature_level_max < level
     {
         let node = answer.node;
-        let message = format!("node {node} has a version without consumers: upgrade all members");
+        let message = format!("node {node} has a version without {feature}: upgrade all members");
         return error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message);
     }
     status
+}
+
+/// Version 0.3.0 drops these settings without a word. The answer has a longer delay while a shorter one waits for other workers.
+fn dropped_setting(
+    declared: &v1::ConsumerSettings,
+    answer: &v1::DeclareConsumerResponse,
+) -> Option<&'static str> {
+    let taken = answer.consumer.as_ref().and_then(|it| it.settings.as_ref());
+    if taken.map_or(0, v1::ConsumerSettings::delay_milliseconds) < declared.delay_milliseconds() {
+        return Some("delay");
+    }
+    let limit = declared.attempt_timeout_milliseconds();
+    let taken_limit = taken.map_or(0, v1::ConsumerSettings::attempt_timeout_milliseconds);
+    (limit != 0 && limit != taken_limit).then_some("attempt_timeout")
+}
+
+fn feature_unavailable(action: &str, problem: &str) -> Error {
+    Error::Refused {
+        reason: reason::FEATURE_UNAVAILABLE.to_owned(),
+        message: format!("cannot {action}: {problem}"),
+    }
 }
 
 fn present(consumer: Option<v1::Consumer>) -> Result<v1::Consumer, Error> {

@@ -34,7 +34,7 @@ pub use raftlog_proto::v1::{
     AcknowledgeRequest, Acknowledgement, Consumer, ConsumerCauses, ConsumerFilter, ConsumerOrder,
     ConsumerSettings, ConsumerStall, ConsumerStart, ConsumerStatus, DeclareConsumerRequest,
     DeclareConsumerResponse, LeaseAction, ListQueuesRequest, ListQueuesResponse, PullRequest, PullResponse,
-    Queue, QueueState, RetryQueuesRequest,
+    Queue, QueueState, RetryQueuesRequest, SubjectProgress, SubjectState,
 };
 pub use worker::{Concurrency, Start, Worker};
 

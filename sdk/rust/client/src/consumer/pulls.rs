@@ -119,6 +119,7 @@ impl Pulls {
             name: declaration.name.clone(),
             worker: declaration.worker.clone(),
             filter: settings.and_then(|settings| settings.filter.clone()),
+            delay_milliseconds: settings.and_then(|settings| settings.delay_milliseconds),
             ..Default::default()
         };
         Self {

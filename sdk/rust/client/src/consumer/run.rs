@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftlog_proto::{reason, v1};
+use raftlog_proto::v1;
 use tokio::time::MissedTickBehavior;
 
 use super::calls::Failed;
@@ -71,7 +71,7 @@ impl Client {
             })
         };
         tokio::select! {
-            declared = self.outlast_outages(&worker, declare) => check_attempt_timeout(&worker.declaration, &declared?)?,
+            declared = self.outlast_outages(&worker, declare) => drop(declared?),
             () = &mut stop => return Ok(()),
         }
         let pulls = Pulls::new(&worker.declaration);
@@ -215,24 +215,6 @@ impl Client {
             tokio::time::sleep(self.options().backoff.cap).await;
         }
     }
-}
-
-/// Version 0.3.0 drops the setting without a word.
-fn check_attempt_timeout(
-    declaration: &v1::DeclareConsumerRequest,
-    answer: &v1::DeclareConsumerResponse,
-) -> Result<(), Error> {
-    let limit_of = v1::ConsumerSettings::attempt_timeout_milliseconds;
-    let declared = declaration.settings.as_ref().map_or(0, limit_of);
-    let settings = answer.consumer.as_ref().and_then(|it| it.settings.as_ref());
-    if declared == 0 || declared == settings.map_or(0, limit_of) {
-        return Ok(());
-    }
-    let problem = "the cluster has not taken attempt_timeout: upgrade all members, or leave it out";
-    Err(Error::Refused {
-        reason: reason::FEATURE_UNAVAILABLE.to_owned(),
-        message: format!("cannot declare the consumer: {problem}"),
-    })
 }
 
 /// Waits for the answer of the call in flight, or for ever if there is none. It is safe to cancel.

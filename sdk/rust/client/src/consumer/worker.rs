@@ -9,6 +9,7 @@ use super::milliseconds;
 
 /// Maximum number of leases in a pull, and of operations in a lease.
 const COUNT_MAX: usize = 1_024;
+const NANOS_PER_MILLISECOND: u128 = 1_000_000;
 
 /// The first operation that a consumer gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,6 +164,15 @@ impl Worker {
         // A short limit must not become 0, which would remove it.
         let least = u64::from(!timeout.is_zero());
         self.settings().attempt_timeout_milliseconds = Some(milliseconds(timeout).max(least));
+        self
+    }
+
+    /// Delivers no operation before its time plus this delay, of at most 400 days. A shorter delay than the consumer has, or zero for
+    /// none, needs [`Worker::update`]. A cluster below feature level 5 refuses a delay with `FEATURE_UNAVAILABLE`.
+    pub fn delay(mut self, delay: Duration) -> Self {
+        // Rounding down would let operations come early.
+        let rounded = delay.as_nanos().div_ceil(NANOS_PER_MILLISECOND);
+        self.settings().delay_milliseconds = Some(u64::try_from(rounded).unwrap_or(u64::MAX));
         self
     }
 

@@ -10,10 +10,10 @@ use processes::wait::{eventually, holds_for};
 use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueState};
 use serde_json::json;
 
-use super::links;
 use super::workers::{LONG_LEASE, SHORT_LEASE, Stage, assert_warned};
+use super::{batches, links, steering};
 
-/// Also plays the scenarios of [`links`].
+/// Also plays the scenarios of [`links`], [`steering`] and [`batches`].
 pub(super) async fn play(built: Built) {
     let mut cluster = links::start_cluster().await;
     let stage = Stage::new(built, &cluster);
@@ -23,6 +23,8 @@ pub(super) async fn play(built: Built) {
     tokio::join!(
         Box::pin(drain(stage.only("drain"))),
         Box::pin(hung_handler(stage.only("hung"))),
+        Box::pin(steering::play(&stage)),
+        Box::pin(batches::play(&stage)),
         Box::pin(links::play_on(&stage, &cluster)),
     );
 }
@@ -48,6 +50,7 @@ pub(super) async fn play_with_release(built: Built, released: &Released) {
     stage.finish(&stage.expect(first, 1).await, "ack").await;
     stage.wait_until_done("old").await;
     stage.stop("old", running).await;
+    Box::pin(steering::play_with_release(&stage)).await;
 }
 
 async fn rolling_deployment(stage: &Stage, cluster: &mut Cluster) {

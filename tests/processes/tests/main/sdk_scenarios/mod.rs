@@ -3,6 +3,7 @@
 //! its misbehaving server.
 
 mod appends;
+mod batches;
 mod consumers;
 mod gateway;
 mod handlers;
@@ -10,6 +11,8 @@ mod links;
 mod reads;
 mod refused_workers;
 mod server;
+mod steering;
+mod traces;
 mod workers;
 
 use std::sync::MutexGuard;

@@ -97,6 +97,24 @@ impl Consumers for Node {
         unused()
     }
 
+    async fn pause_consumer(
+        &self,
+        _: Request<v1::PauseConsumerRequest>,
+    ) -> Answer<v1::PauseConsumerResponse> {
+        unused()
+    }
+
+    async fn resume_consumer(
+        &self,
+        _: Request<v1::ResumeConsumerRequest>,
+    ) -> Answer<v1::ResumeConsumerResponse> {
+        unused()
+    }
+
+    async fn redeliver(&self, _: Request<v1::RedeliverRequest>) -> Answer<v1::RedeliverResponse> {
+        unused()
+    }
+
     async fn reset_consumer(
         &self,
         _: Request<v1::ResetConsumerRequest>,

@@ -1,0 +1,93 @@
+// The calls that pause and resume a consumer, deliver a subject again, and tell how far each consumer is with a subject.
+
+import type { CallOptions, Cluster, Request } from "./cluster.js";
+import { isUnknownToNode, parseDuration } from "./consumer.js";
+import { RaftlogError } from "./errors.js";
+
+/** Times are in RFC 3339. */
+export interface ConsumerStatus {
+  name: string;
+  paused: boolean;
+  /** In milliseconds; 0 without one. */
+  delay: number;
+  /** Operations up to this index are done, except those that are left in open queues. */
+  position: number;
+  /** The number of operations that are due and not done. Null until they are counted. */
+  pending: number | null;
+  /** The number of operations that wait for the delay. Null until they are counted. */
+  scheduled: number | null;
+  /** When the first of them is due. It may be null while operations are pending. */
+  nextDueTime: string | null;
+}
+
+/** With `behind`, the position has not reached the operation. Later versions may add states. */
+export type SubjectState = "ready" | "leased" | "waiting" | "parked" | "done" | "scheduled" | "behind" | "unknown";
+
+/** How far a consumer is with one subject. */
+export interface SubjectProgress {
+  state: SubjectState;
+  /** The first operation that is not done, or null if all are. */
+  index: number | null;
+  /** The failed attempts of that operation, and the error of the last. */
+  attempts: number;
+  error: string;
+  /** The worker that has the lease, or whose attempt has failed last, if the leader knows it. */
+  worker: string | null;
+  /** When a scheduled operation is due. */
+  dueTime: string | null;
+  /** No member keeps the operations from the index on. */
+  outOfRange: boolean;
+}
+
+export interface ConsumerOfSubject extends ConsumerStatus {
+  queue: SubjectProgress;
+}
+
+type WireProgress = Omit<SubjectProgress, "dueTime" | "outOfRange"> & { due_time?: string | null; out_of_range?: boolean };
+type WireConsumer = Omit<ConsumerStatus, "delay" | "nextDueTime"> & { delay: string | null; next_due_time: string | null; queue?: WireProgress | null };
+
+function toStatus({ name, paused, delay, position, pending, scheduled, next_due_time }: WireConsumer): ConsumerStatus {
+  return { name, paused, delay: parseDuration(delay ?? "0s"), position, pending, scheduled, nextDueTime: next_due_time };
+}
+
+function toProgress({ state, index, attempts, error, worker, due_time, out_of_range }: WireProgress): SubjectProgress {
+  return { state, index: index || null, attempts, error, worker, dueTime: due_time ?? null, outOfRange: out_of_range ?? false };
+}
+
+function tooOld({ action }: Request): RaftlogError {
+  return new RaftlogError(`cannot ${action}: a member has a version without this call: upgrade all members`, "FEATURE_UNAVAILABLE");
+}
+
+/** The answer of a node has `field`. */
+async function call<Answer extends object>(cluster: Cluster, request: Request, options: CallOptions, field: keyof Answer): Promise<Answer> {
+  try {
+    return await cluster.call<Answer>(request, options, (answer) => field in answer);
+  } catch (error) {
+    throw ["no such path", "'subject' is unknown"].some((words) => isUnknownToNode(error, words)) ? tooOld(request) : error;
+  }
+}
+
+function post(name: string, verb: string, action: string): Request {
+  const path = `/v1/consumers/${encodeURIComponent(name)}/${verb}`;
+  return { action: `${action} consumer ${name}`, method: "POST", path, headers: { "content-type": "application/json" } };
+}
+
+export async function steer(cluster: Cluster, name: string, verb: "pause" | "resume", options: CallOptions): Promise<ConsumerStatus> {
+  return toStatus(await call<WireConsumer>(cluster, post(name, verb, verb), options, "paused"));
+}
+
+export async function redeliver(cluster: Cluster, name: string, subject: string, from: number, options: CallOptions): Promise<number> {
+  const request = { ...post(name, "redeliver", "redeliver to"), body: JSON.stringify({ subject, from }) };
+  return (await call<{ queues: number }>(cluster, request, options, "queues")).queues;
+}
+
+export async function consumersOfSubject(cluster: Cluster, subject: string, options: CallOptions): Promise<ConsumerOfSubject[]> {
+  if (typeof subject !== "string") throw new TypeError('a subject is a text such as "orders/1"');
+  const request = { action: "list the consumers of a subject", path: "/v1/consumers", query: { subject } };
+  const { consumers } = await call<{ consumers: WireConsumer[] }>(cluster, request, options, "consumers");
+  return consumers.map((consumer) => {
+    // A leader of version 0.3.0 has ignored the subject.
+    if (!consumer.queue) throw tooOld(request);
+    return { ...toStatus(consumer), queue: toProgress(consumer.queue) };
+  });
+}

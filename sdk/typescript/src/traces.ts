@@ -1,0 +1,103 @@
+// Carries the W3C trace context from an append to the handlers of its operations, in two of their headers.
+
+import { now } from "./clock.js";
+import type { CallOptions, Cluster } from "./cluster.js";
+import { RaftlogError } from "./errors.js";
+import type { OpenTelemetry } from "./opentelemetry.js";
+import type { NewOperation } from "./operation.js";
+
+type Headers = Record<string, string>;
+
+/** The second means nothing without the first. */
+const NAMES = ["traceparent", "tracestate"];
+const HEADERS_MAX = 32;
+const HEADERS_BYTES_MAX = 4 << 10;
+const SUBMISSION_BYTES_MAX = 1 << 20;
+/** From this level on, the cluster ignores the context when it compares a repeated idempotency key. */
+const FEATURE_LEVEL = 5;
+/** While that level is not known to be reached, the client asks again after this time. */
+const LEVEL_INTERVAL = 10_000;
+/** The question gets this part of the time of an append. */
+const LEVEL_TIMEOUT_DIVISOR = 4;
+
+function bytes(parts: readonly (string | Uint8Array | undefined)[]): number {
+  const encoder = new TextEncoder();
+  return parts.reduce((sum, part) => sum + (ArrayBuffer.isView(part) ? part : encoder.encode(part)).byteLength, 0);
+}
+
+/** JSON leaves out a header that is undefined. */
+function copyOf(headers: Headers | undefined): Headers {
+  return Object.fromEntries(Object.entries(headers ?? {}).filter(([, value]) => value !== undefined));
+}
+
+function hasRoom(headers: Headers, size: number): boolean {
+  const entries = Object.entries(headers);
+  return entries.length < HEADERS_MAX && bytes(entries.flat()) + size <= HEADERS_BYTES_MAX;
+}
+
+/** Adds as much of the context as fits to a copy of each operation that has none of its own. */
+function withContext(operations: readonly NewOperation[], context: Headers): NewOperation[] {
+  const copies = operations.map(({ data, subject, headers }) => ({ data, subject, headers: copyOf(headers) }));
+  let total = bytes(copies.flatMap(({ data, subject, headers }) => [data, subject, ...Object.entries(headers).flat()]));
+  let targets = copies.map(({ headers }) => headers).filter((headers) => !NAMES.some((name) => name in headers));
+  for (const name of NAMES) {
+    const value = context[name] ?? "";
+    const size = name.length + value.length;
+    targets = targets.filter((headers) => hasRoom(headers, size));
+    total += targets.length * size;
+    if (!/^[ -~]+$/.test(value) || total > SUBMISSION_BYTES_MAX) break;
+    for (const headers of targets) headers[name] = value;
+  }
+  return copies;
+}
+
+/** Without `api`, it changes nothing. */
+export class Traces {
+  #hasLevel = false;
+  #askAt = 0;
+
+  constructor(
+    private readonly cluster: Cluster,
+    private readonly api: OpenTelemetry | undefined,
+  ) {
+    if (api && !(api.context && api.propagation && api.ROOT_CONTEXT)) {
+      throw new TypeError('traces is not the API of OpenTelemetry: give the module of `import * as api from "@opentelemetry/api"`');
+    }
+  }
+
+  /** Returns the operations with the caller's context, or undefined if the caller has none. */
+  attach(operations: readonly NewOperation[]): NewOperation[] | undefined {
+    if (!this.api) return undefined;
+    const context: Headers = {};
+    this.api.propagation.inject(this.api.context.active(), context);
+    return context.traceparent ? withContext(operations, context) : undefined;
+  }
+
+  /** An older cluster would refuse a key that the caller repeats from another span. Every append has a key, which its error tells. */
+  async mayStore({ timeout = this.cluster.timeout, signal }: CallOptions): Promise<boolean> {
+    if (this.#hasLevel || now() < this.#askAt) return this.#hasLevel;
+    if ((await this.#featureLevel({ timeout: timeout / LEVEL_TIMEOUT_DIVISOR, signal })) >= FEATURE_LEVEL) this.#hasLevel = true;
+    if (!signal?.aborted) this.#askAt = now() + LEVEL_INTERVAL;
+    return this.#hasLevel;
+  }
+
+  /** Returns 0 without an answer. */
+  async #featureLevel(options: CallOptions): Promise<number> {
+    const request = { action: "get the status", path: "/v1/status" };
+    try {
+      const status = await this.cluster.call<{ feature_level: number | null }>(request, options, (answer) => "feature_level" in answer);
+      return status.feature_level ?? 0;
+    } catch (error) {
+      if (error instanceof RaftlogError) return 0;
+      throw error;
+    }
+  }
+
+  /** Calls a handler in the context of the operation with these headers. */
+  within(headers: Headers, handle: () => unknown): unknown {
+    if (!this.api) return handle();
+    const { traceparent, tracestate } = headers;
+    // An operation without a context must not continue the trace in which the worker was started.
+    return this.api.context.with(this.api.propagation.extract(this.api.ROOT_CONTEXT, { traceparent, tracestate }), handle);
+  }
+}

@@ -1,0 +1,89 @@
+//! A consumer's delay, its pause, a redelivery, and the answer about one subject.
+
+use std::time::Duration;
+
+use processes::wait::{PATIENCE, eventually};
+use raftlog_proto::reason;
+use serde_json::{Value, json};
+
+use super::assert_has;
+use super::workers::Stage;
+
+/// Its milliseconds do not fit into 32 bits.
+const YEAR: Duration = Duration::from_hours(365 * 24);
+
+pub(super) async fn play(stage: &Stage) {
+    long_delay(&stage.only("later")).await;
+    pause_and_redelivery(&stage.only("steer")).await;
+}
+
+/// Version 0.3.0 knows none of this, and would deliver at once.
+pub(super) async fn play_with_release(stage: &Stage) {
+    let unavailable = json!({"error": reason::FEATURE_UNAVAILABLE});
+    let (first, _) = stage.append("early", "a").await;
+    let refused = stage.start_with("early", "delayed", &json!({"delay_ms": 1}));
+    assert_has(&refused.await.unwrap(), &unavailable);
+    let running = stage.start_with("early", "prompt", &json!({"delay_ms": 0}));
+    assert_eq!(stage.expect(first, 1).await["worker"], "prompt");
+    stage.stop("prompt", running).await;
+    for call in ["pause", "resume", "redeliver", "explain"] {
+        assert_has(&ask(stage, call, "early", first).await, &unavailable);
+    }
+}
+
+async fn long_delay(stage: &Stage) {
+    let (first, _) = stage.append("later", "a").await;
+    let long = stage.start_with("later", "long", &json!({"delay_ms": YEAR.as_millis()}));
+    stage.wait_for_pulls("later", 1).await;
+    // This worker accepts the longer delay, which stays for the other.
+    let short = stage.start_with("later", "short", &json!({"delay_ms": 0, "update": true}));
+    stage.wait_for_pulls("later", 2).await;
+    let status = stage.client.get_consumer("later").await.unwrap().status.unwrap();
+    assert_eq!(status.requested_delay_milliseconds, Some(0));
+    let scheduled = json!([{"name": "later", "state": "scheduled", "index": first, "scheduled": 1}]);
+    wait_for_progress(stage, "later", &scheduled).await;
+    stage.stop("short", short).await;
+    stage.stop("long", long).await;
+}
+
+async fn pause_and_redelivery(stage: &Stage) {
+    let progress =
+        |state: &str, index: u64| json!([{"name": "steer", "state": state, "index": index, "scheduled": 0}]);
+    let (first, _) = stage.append("steer", "a").await;
+    let running = stage.start_with("steer", "steer", &json!({"delay_ms": 100}));
+    stage.finish(&stage.delivery_of(first).await, "ack").await;
+    wait_for_progress(stage, "steer", &progress("done", 0)).await;
+
+    assert_has(
+        &ask(stage, "pause", "steer", first).await,
+        &json!({"paused": true}),
+    );
+    let redelivered = ask(stage, "redeliver", "steer", first).await;
+    // The count is 0 after a repeated attempt.
+    assert!(redelivered["queues"].is_u64(), "{redelivered}");
+    wait_for_progress(stage, "steer", &progress("ready", first)).await;
+    assert_has(
+        &ask(stage, "resume", "steer", first).await,
+        &json!({"paused": false}),
+    );
+    stage.delivery_of(first).await;
+    stage.stop("steer", running).await;
+}
+
+/// Makes a call about a consumer and its subject `CONSUMER/a`. Only a redelivery uses `from`.
+async fn ask(stage: &Stage, call: &str, consumer: &str, from: u64) -> Value {
+    let call = json!({"call": call, "name": consumer, "subject": format!("{consumer}/a"), "from": from});
+    stage.driver.call(call, PATIENCE).await
+}
+
+async fn wait_for_progress(stage: &Stage, consumer: &str, expected: &Value) {
+    eventually(&expected.to_string(), async || {
+        let answer = ask(stage, "explain", consumer, 0).await;
+        if answer["consumers"] == *expected {
+            Ok(())
+        } else {
+            Err(answer.to_string())
+        }
+    })
+    .await;
+}
