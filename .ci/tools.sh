@@ -19,8 +19,21 @@ step_debian_packages() {
       mmdebstrap python3-cryptography python3-grpcio python3-venv python3-pip python3-setuptools python3-wheel python3-yaml protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime \
       chromium curl jq openssl valgrind xz-utils >/dev/null
   fi
+  postgresql_packages
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+}
+
+# The tests of the example shop start their own server, so the package must not create one.
+postgresql_packages() {
+  local setting=/etc/postgresql-common/createcluster.d/raftlog-ci.conf status=0
+  if compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null && /usr/bin/python3 -c 'import psycopg' 2>/dev/null; then return; fi
+  apt-get -qq update
+  mkdir -p "${setting%/*}"
+  echo 'create_main_cluster = false' >$setting
+  DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends --no-upgrade postgresql python3-psycopg >/dev/null || status=$?
+  rm $setting
+  return $status
 }
 
 step_tools() {

@@ -30,7 +30,7 @@ impl Room {
     }
 
     /// Waits for the room of a cluster.
-    pub(crate) async fn for_members(members: u32) -> Self {
+    pub async fn for_members(members: u32) -> Self {
         Self::take(members.min(MEMBERS_PER_CPU)).await
     }
 

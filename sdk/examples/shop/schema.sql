@@ -1,0 +1,19 @@
+-- The tables of the checkout, the outbox and the reminders.
+
+CREATE TABLE checkouts (id text PRIMARY KEY, customer text NOT NULL);
+
+CREATE TABLE outbox (
+    id       uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    position bigint GENERATED ALWAYS AS IDENTITY UNIQUE,
+    subject  text NOT NULL CHECK (subject ~ '^orders/[!-~]{1,200}$'),
+    type     text NOT NULL CHECK (type ~ '^[a-z-]{1,64}$'),
+    data     text NOT NULL CHECK (octet_length(data) BETWEEN 1 AND 4096)
+);
+
+CREATE TABLE reminders (
+    subject   text,
+    set_index bigint,
+    due       timestamptz NOT NULL,
+    PRIMARY KEY (subject, set_index)
+);
+CREATE INDEX reminders_by_due ON reminders (due);

@@ -1,0 +1,56 @@
+//! The recipes of `sdk/examples/shop`. Their tests are written in Python, and start PostgreSQL and the clusters themselves.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use processes::binaries;
+use processes::ports::Ports;
+use processes::process::Process;
+use processes::python::Python;
+use processes::room::Room;
+use processes::wait::eventually_within;
+use test_support::requirements;
+
+/// The time for all tests together. Each of their waits has a shorter limit, and says what it waits for.
+const TIME_LIMIT: Duration = Duration::from_mins(15);
+
+/// Debian keeps the programs of each version of PostgreSQL in a directory that is not on PATH.
+fn postgres_directory() -> Option<PathBuf> {
+    let versions = Path::new("/usr/lib/postgresql").read_dir().ok()?;
+    versions
+        .flatten()
+        .map(|version| version.path().join("bin"))
+        .filter(|directory| directory.join("initdb").is_file())
+        .max()
+}
+
+#[test_support::test]
+async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
+    let python = Python::find();
+    if !python.succeeds("import psycopg") {
+        requirements::skip("Python cannot import psycopg: install python3-psycopg");
+    }
+    let Some(postgres) = postgres_directory() else {
+        requirements::skip("/usr/lib/postgresql has no server: install postgresql");
+    };
+    let servers = binaries::path("raft-node")
+        .parent()
+        .expect("a binary is in a directory");
+    let _room = Room::for_members(3).await;
+    let ports = Ports::claim();
+    let mut command = python.command("sdk/examples/shop/test_shop.py");
+    command.push(servers.display().to_string());
+    command.push(postgres.display().to_string());
+    command.push(ports.at(0).to_string());
+    command.push("--failfast".to_owned());
+
+    let mut tests = Process::spawn("shop", Path::new("/usr/bin/env"), &command);
+    eventually_within(TIME_LIMIT, "the tests of the shop", async || {
+        tests.try_status().ok_or_else(|| "they still run".to_owned())
+    })
+    .await;
+    let status = tests.wait().await;
+    let output = tests.stderr().join("\n");
+    assert!(status.success(), "{output}");
+    assert!(!output.contains("Ran 0 tests"), "{output}");
+}
