@@ -49,7 +49,7 @@ mod verdict;
 mod wall_clocks;
 
 pub use cluster::{Cluster, Commits, Outcome};
-pub use consumers::run_consumers;
+pub use consumers::{run_consumers, run_steered_consumers};
 pub use course::Course;
 pub use delivery::run_delivery;
 pub use distances::Distances;

@@ -5,7 +5,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::cluster::{Cluster, Outcome};
-use crate::consumers::run_consumers;
+use crate::consumers::{run_consumers, run_steered_consumers};
 use crate::delivery::run_delivery;
 use crate::options::Options;
 use crate::verdict::Violation;
@@ -26,6 +26,9 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
         }
         run_delivery(options.seed, options.planted, prints_story)?;
         run_consumers(options.seed, options.planted, prints_story)?;
+        if options.seed.is_multiple_of(2) {
+            run_steered_consumers(options.seed, options.planted, prints_story)?;
+        }
         let mut outcome = run_cluster(options);
         for options in [
             options.with_consumers(),

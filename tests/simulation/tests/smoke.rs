@@ -7,7 +7,10 @@ use raftlog_core::Bounds;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use simulation::coverage::{Coverage, Seen};
-use simulation::{Cluster, History, Options, Outcome, Variation, run_consumers, run_delivery, run_seed};
+use simulation::{
+    Cluster, History, Options, Outcome, Variation, run_consumers, run_delivery, run_seed,
+    run_steered_consumers,
+};
 
 fn run(options: &Options) -> Outcome {
     let outcome = Cluster::new(options.clone()).run();
@@ -92,6 +95,21 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
     ];
     assert_eq!(unseen_of_consumers(&coverage, &needs_cluster), []);
     assert_eq!(unseen_of_workers(&coverage), []);
+}
+
+#[test]
+fn delays_pauses_and_redeliveries_keep_their_rules_under_faults() {
+    let is_expected = |seen: &Seen| seen.name().starts_with("steering:");
+    let mut unseen: Vec<Seen> = Seen::ALL.iter().copied().filter(is_expected).collect();
+    for seed in (0..400).step_by(2) {
+        if seed >= 40 && unseen.is_empty() {
+            break;
+        }
+        let result = run_steered_consumers(seed, Planted::default(), true);
+        let coverage = result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}"));
+        unseen.retain(|&seen| coverage.of(seen) == 0);
+    }
+    assert_eq!(unseen, []);
 }
 
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place, which can take minutes. Then

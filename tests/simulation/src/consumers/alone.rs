@@ -20,6 +20,7 @@ use replicate_log::{Checkpoint, ConsumersControl};
 
 use super::clients::Errand;
 use super::service::{Service, Version};
+use super::steering::{self, Scenario};
 use super::workers::ENTRY_STAYS_FOR;
 use super::{Server, World, decode, filters};
 use crate::coverage::Coverage;
@@ -34,6 +35,8 @@ const DELIVERY_MAX: Duration = Duration::from_secs(270);
 const REMOVAL_MARGIN: Duration = Duration::from_secs(90);
 /// The time of the log at the beginning. It is far from the replicators' wall clocks, which must not end a wait.
 const LOG_BEGINS: UnixMicros = UnixMicros(1 << 50);
+/// In steered runs, the clocks of leaders differ by up to this much.
+const SKEW_MILLISECONDS_MAX: u64 = 3_000;
 /// Longer than any timer of the core.
 const REST: Duration = Duration::from_secs(70);
 
@@ -58,8 +61,22 @@ impl Pace {
 
 /// Runs the scenario of a seed. If it fails, prints its events if `prints_story`.
 pub fn run_consumers(seed: u64, planted: Planted, prints_story: bool) -> Result<Coverage, Violation> {
+    run_scenario(seed, Scenario::Plain, planted, prints_story)
+}
+
+/// Like [`run_consumers`], with delays, pauses, redeliveries and questions about subjects.
+pub fn run_steered_consumers(seed: u64, planted: Planted, prints_story: bool) -> Result<Coverage, Violation> {
+    run_scenario(seed, Scenario::Steered, planted, prints_story)
+}
+
+fn run_scenario(
+    seed: u64,
+    scenario: Scenario,
+    planted: Planted,
+    prints_story: bool,
+) -> Result<Coverage, Violation> {
     let run = |prints_story| {
-        let mut run = Run::new(seed, planted);
+        let mut run = Run::new(seed, scenario, planted);
         run.world.prints_story = prints_story;
         run.run().map_err(|Violation { invariant, what }| {
             let what = format!("{what}, at {:?} with {:?}", run.now - Time(0), run.limits);
@@ -102,6 +119,8 @@ struct Run {
     /// The process was asked to stop.
     is_stopping: bool,
     now: Time,
+    /// The leader's clock is ahead by this much.
+    skew: Duration,
     /// By time and number.
     agenda: BTreeMap<(Time, u64), Happening>,
     planned: u64,
@@ -115,8 +134,9 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, planted: Planted) -> Self {
+    fn new(seed: u64, scenario: Scenario, planted: Planted) -> Self {
         let mut world = World::new(ChaCha8Rng::seed_from_u64(seed), ["s0", "s2", "s1"]);
+        world.clients.scenario = scenario;
         let limits = Limits {
             queues_max: world.clients.one_of(&[2, 12, 10_000, 10_000]),
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
@@ -137,6 +157,7 @@ impl Run {
             is_stopping: false,
             world,
             now: Time(0),
+            skew: Duration::ZERO,
             agenda: BTreeMap::new(),
             planned: 0,
             first: OperationIndex(1),
@@ -157,6 +178,10 @@ impl Run {
         run
     }
 
+    fn is_steered(&self) -> bool {
+        self.world.clients.scenario == Scenario::Steered
+    }
+
     fn plan(&mut self, milliseconds_max: u64, happening: Happening) {
         self.planned += 1;
         let time = self.now + self.world.clients.span(milliseconds_max);
@@ -166,6 +191,8 @@ impl Run {
     fn run(&mut self) -> Verdict {
         self.run_until(FAULTS_END)?;
         self.world.clients.is_calm = true;
+        // Pods with a delay cannot start below that level.
+        self.has_level_5 |= self.is_steered();
         self.read_milliseconds_max = self.read_milliseconds_max.min(20);
         self.run_until(self.now + SETTLING)?;
         self.plan(0, Happening::Control(self.epoch, ConsumersControl::Full(false)));
@@ -204,7 +231,7 @@ impl Run {
         self.run_until(self.now + SETTLING)
     }
 
-    /// Changes versions and leaders a few times, minutes apart. Then the filter has to follow the last version.
+    /// Changes versions and leaders a few times, minutes apart. Then the filter and the delay have to follow the last version.
     fn deploy_slowly(&mut self, last: Version) -> Verdict {
         self.set_pace(Pace::SLOW);
         for _ in 0..2 {
@@ -224,7 +251,22 @@ impl Run {
         self.roll_out(last);
         self.run_until(self.now + ENTRY_STAYS_FOR + REMOVAL_MARGIN)?;
         self.set_pace(Pace::BRISK);
-        self.check_filter(last)
+        self.check_filter(last)?;
+        self.check_delay(last)
+    }
+
+    /// Checks that the committed delay is that of the only version of the service.
+    fn check_delay(&self, version: Version) -> Verdict {
+        let (Some(service), Some(declared)) = (&self.world.service, version.delay_milliseconds) else {
+            return Ok(());
+        };
+        let consumers = decode(self.world.table())?;
+        let stored = consumers.get(service.consumer);
+        demand(
+            stored.is_some_and(|stored| stored.settings.to_wire().delay_milliseconds() == declared),
+            "the delay of the only version applies in the end",
+            || format!("{stored:?} instead of {declared} ms"),
+        )
     }
 
     /// Checks that the committed filter selects just what the only version of the service has declared.
@@ -320,6 +362,9 @@ impl Run {
                     .clients
                     .turn(self.now, commit, &mut self.world.coverage);
                 self.call(errands)?;
+                if self.is_steered() {
+                    self.steer()?;
+                }
             }
             Happening::Append | Happening::Fault | Happening::Deploy if self.world.clients.is_calm => {}
             Happening::Deploy => {
@@ -334,6 +379,9 @@ impl Run {
             Happening::Commit(epoch) if epoch == self.epoch => self.commit_checkpoint()?,
             Happening::Control(epoch, control) if epoch == self.epoch => self.control(control)?,
             Happening::Begin(epoch) if epoch == self.epoch => {
+                if self.is_steered() {
+                    self.skew = self.world.clients.span(SKEW_MILLISECONDS_MAX);
+                }
                 let all = Changes(self.world.table().groups_after("").collect());
                 self.control(ConsumersControl::Load(Arc::new(all)))?;
                 self.send_log_time()?;
@@ -345,14 +393,32 @@ impl Run {
         Ok(())
     }
 
+    fn steer(&mut self) -> Verdict {
+        self.send_log_time()?;
+        self.poll()?;
+        let errands = steering::turn(self.server.core(), &mut self.world);
+        self.call(errands)
+    }
+
+    /// It may be before the reports of an earlier leader, but never before an operation.
+    fn log_time(&self) -> UnixMicros {
+        let clock = LOG_BEGINS + self.skew + (self.now - Time(0));
+        clock.max(self.world.log.last_time())
+    }
+
     fn append(&mut self) {
+        let time = if self.is_steered() {
+            self.log_time()
+        } else {
+            UnixMicros(0)
+        };
         for _ in 0..self.world.clients.one_of(&[1, 1, 5, 80]) {
             let numbered = format!("s{}", self.world.clients.random.random_range(0..self.subjects));
             let subject = self
                 .world
                 .clients
                 .one_of(&["", "$x", "s0", &numbered, &numbered, &numbered, &numbered]);
-            self.world.log.push(subject);
+            self.world.log.push_at(subject, time);
         }
         self.plan(50, Happening::Learn);
         self.plan(2_000, Happening::Append);
@@ -391,7 +457,7 @@ impl Run {
         if !self.has_level_5 {
             return Ok(());
         }
-        self.control(ConsumersControl::LogTime(LOG_BEGINS + (self.now - Time(0))))
+        self.control(ConsumersControl::LogTime(self.log_time()))
     }
 
     fn control(&mut self, control: ConsumersControl) -> Verdict {
@@ -465,6 +531,8 @@ impl Run {
             return Found::Gone { first: self.first };
         } else if let Purpose::Count(_) = read.purpose {
             return Found::Count(self.world.log.count(read, self.commit));
+        } else if let Purpose::CountDue(_, due_through) = read.purpose {
+            return self.world.log.count_due(read, due_through, self.commit);
         }
         let mut through = read.to.unwrap_or(self.commit);
         if self.world.clients.goes_wrong(5) {
@@ -478,6 +546,7 @@ impl Run {
                 let operation = LoggedOperation {
                     index: index.0,
                     subject: subject.to_string(),
+                    time_micros: self.world.log.time_of(index.0).0,
                     ..Default::default()
                 };
                 bytes += weight(&operation);

@@ -13,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::erasure::quoting;
 use super::service::Sender;
+use super::steering::Scenario;
 use crate::coverage::{Coverage, Seen};
 
 const LEASE_TIMEOUT_MILLISECONDS: u64 = 2_000;
@@ -91,6 +92,7 @@ pub(crate) struct Clients {
     pub(crate) random: ChaCha8Rng,
     /// Workers acknowledge everything at once, and the owner only repairs.
     pub(crate) is_calm: bool,
+    pub(super) scenario: Scenario,
     filters: [&'static str; 3],
     teams: Vec<Team>,
     /// One in this many leases fails, and one in this many turns has a command that starts again or changes settings.
@@ -120,6 +122,7 @@ impl Clients {
             changes_of: [20, 100, 1_000][random.random_range(0..3)],
             random,
             is_calm: false,
+            scenario: Scenario::Plain,
             filters,
             teams: teams.into(),
             now: Time(0),

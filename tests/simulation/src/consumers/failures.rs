@@ -72,6 +72,10 @@ impl Failures {
         }
     }
 
+    pub(super) fn has_expiries(&self) -> bool {
+        self.expiries > 0
+    }
+
     pub(super) fn is_suspect(&self) -> bool {
         self.expiries >= SUSPECT_EXPIRIES
     }

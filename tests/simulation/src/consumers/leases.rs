@@ -106,6 +106,10 @@ impl Leases {
         leases.filter(move |(_, lease)| lease.runs() && lease.worker == worker)
     }
 
+    pub(super) fn may_run(&self, queue: &str) -> bool {
+        self.by_queue.get(queue).is_some_and(Lease::may_run)
+    }
+
     fn is_suspect(&self, queue: &str) -> bool {
         self.failures.get(queue).is_some_and(Failures::is_suspect)
     }
@@ -351,8 +355,10 @@ impl Leases {
 
     /// Allows for the end of the leases without operations. A forced drop ends them if it names the operation that they have lost.
     pub(super) fn doubt_empty_leases(&mut self) {
-        for lease in self.by_queue.values_mut() {
-            if lease.operations.is_empty() {
+        for (queue, lease) in &mut self.by_queue {
+            // After a redelivery, the queue may still fail at that operation. A drop of it shows in the row, and leaves no doubt.
+            let still_fails = self.failures.get(queue).is_some_and(Failures::has_expiries);
+            if lease.operations.is_empty() && !still_fails {
                 lease.standing = Standing::Ended;
             }
         }
@@ -378,6 +384,19 @@ impl Leases {
                     coverage.count(Seen::LeaseEmptied);
                 }
             }
+        }
+    }
+
+    /// Takes a redelivery. A running lease goes on, but can no longer finish the operations that have to come again.
+    pub(super) fn redeliver(&mut self, queue: &str, from: u64, before: &Stored, coverage: &mut Coverage) {
+        if before.rows.get(queue).is_none_or(|row| from < row.next.0) {
+            self.failures.remove(queue);
+        }
+        if let Some(lease) = self.by_queue.get_mut(queue) {
+            if lease.runs() && lease.operations.last().is_some_and(|last| *last >= from) {
+                coverage.count(Seen::RedeliveredDuringLease);
+            }
+            lease.operations.retain(|index| *index < from);
         }
     }
 

@@ -21,8 +21,12 @@ mod lease;
 mod leases;
 mod model;
 mod progress;
+mod redelivery;
+mod schedule;
 mod server;
 mod service;
+mod sight;
+mod steering;
 mod subjects;
 mod workers;
 
@@ -35,7 +39,7 @@ use raftlog_consumers::{Refusal, Response};
 use raftlog_time::{Time, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
-pub use alone::run_consumers;
+pub use alone::{run_consumers, run_steered_consumers};
 use clients::{Clients, Errand};
 use progress::Progress;
 pub(crate) use server::Server;
@@ -50,6 +54,8 @@ use crate::verdict::{Verdict, Violation, demand};
 struct Moment {
     now: Time,
     log_time: Option<UnixMicros>,
+    /// The time of the log as the node has last reported it.
+    reported: Option<UnixMicros>,
 }
 
 /// A checkpoint that a core has sent.

@@ -8,6 +8,8 @@ use replicate_log::erasure::Erasure;
 use super::lease::{Lease, Standing};
 use super::leases::{Leases, Policy};
 use super::progress::{Progress, done_through};
+use super::redelivery::Redelivery;
+use super::schedule::Schedule;
 use super::workers::Workers;
 use super::{Moment, Subjects, World, filters};
 use crate::coverage::{Coverage, Seen};
@@ -17,6 +19,7 @@ use crate::verdict::{Verdict, demand};
 pub(super) struct Model {
     pub(super) progress: Progress,
     pub(super) leases: Leases,
+    pub(super) schedule: Schedule,
     workers: Workers,
 }
 
@@ -26,6 +29,7 @@ impl Model {
         Self {
             progress: Progress::new(settings, position, log),
             leases: Leases::new(Policy::default().with(settings)),
+            schedule: Schedule::default().with("", settings),
             workers: Workers::new(now),
         }
     }
@@ -35,6 +39,7 @@ impl Model {
         let progress = Progress::of(stored, &world.log);
         Self {
             leases: Leases::of(moment, stored, &progress, world),
+            schedule: Schedule::of(stored),
             workers: Workers::of(moment.now, stored),
             progress,
         }
@@ -59,6 +64,12 @@ impl Model {
             "a consumer has the settings that its declarations lead to",
             || format!("{seen:?} instead of {own:?}"),
         )?;
+        let schedule = Schedule::of(stored);
+        demand(
+            schedule == self.schedule,
+            "a consumer has the delay and the pause that its commands lead to",
+            || format!("{schedule:?} instead of {:?}", self.schedule),
+        )?;
         self.progress.check(stored, log)?;
         self.leases.check(stored)
     }
@@ -80,13 +91,15 @@ impl Model {
         (filter, self.leases.policy.with(given))
     }
 
-    /// Whether a declaration changes the settings. Simulated declarations differ in nothing but the filter and the policy.
+    /// Whether a declaration changes the settings. Simulated declarations differ in nothing but the filter, the policy and the delay.
     pub(super) fn is_changed_by(&self, worker: &str, given: &ConsumerSettings) -> bool {
         let (filter, policy) = self.declared(worker, given);
-        filter != *self.progress.filter() || policy != self.leases.policy
+        filter != *self.progress.filter()
+            || policy != self.leases.policy
+            || self.schedule.with(worker, given) != self.schedule
     }
 
-    /// Takes a declaration with `update`. Returns whether the filter has changed.
+    /// Takes a declaration with `update`. Returns whether the filter or the delay has changed.
     pub(super) fn declare(
         &mut self,
         worker: &str,
@@ -97,12 +110,38 @@ impl Model {
         let (filter, policy) = self.declared(worker, given);
         self.leases.policy = policy;
         self.leases.start(worker);
-        self.workers.declare(worker, given.filter.as_ref());
+        self.workers.declare(worker, given);
+        let earlier = self.schedule;
+        self.schedule = earlier.with(worker, given);
         let changes_filter = filter != *self.progress.filter();
         if changes_filter {
             self.set_filter(filter, before, world);
         }
-        changes_filter
+        changes_filter || self.schedule != earlier
+    }
+
+    /// Takes the delay that the core has shortened by itself.
+    pub(super) fn shorten(&mut self, now: Time, stored: &Stored) -> Verdict {
+        let before = self.schedule.delay;
+        self.schedule.delay = Schedule::of(stored).delay;
+        self.workers.check_shortening(now, [before, self.schedule.delay])
+    }
+
+    /// Takes a redelivery. Returns false if it has had no effect.
+    pub(super) fn redeliver(
+        &mut self,
+        request: &v1::RedeliverRequest,
+        [before, after]: [&Stored; 2],
+        world: &mut World,
+    ) -> bool {
+        let is_taken = Redelivery::of(request, after, &self.progress, &world.log) == Redelivery::Taken;
+        if is_taken {
+            world.coverage.count(Seen::RedeliveryTaken);
+            self.progress.repeat(&request.subject, request.from_index);
+            self.leases
+                .redeliver(&request.subject, request.from_index, before, &mut world.coverage);
+        }
+        is_taken
     }
 
     /// Takes the filter that the core has narrowed by itself, if it has. `pulling` are the workers whose pulls wait.
@@ -219,12 +258,13 @@ impl Model {
     /// Takes the answer to a pull. `numbers` has the number of each lease.
     pub(super) fn lease(
         &mut self,
-        now: Time,
+        moment: Moment,
         pull: &v1::PullRequest,
         response: &v1::PullResponse,
         numbers: &[u64],
         world: &mut World,
     ) -> Verdict {
+        let now = moment.now;
         let mut leases = Vec::new();
         for (lease, number) in response.leases.iter().zip(numbers) {
             world.coverage.count(if lease.attempt > 1 {
@@ -233,6 +273,7 @@ impl Model {
                 Seen::Leased
             });
             self.check_operations(pull, lease, &world.log)?;
+            self.schedule.check_lease(moment, lease, world)?;
             leases.push((lease.subject.clone(), Lease::issued(now, *number, pull, lease)));
         }
         self.leases.issue(now, &pull.worker, leases, &mut world.coverage)

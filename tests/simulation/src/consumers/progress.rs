@@ -74,7 +74,7 @@ impl Progress {
         filters::selects(&self.filter, subject)
     }
 
-    fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
+    pub(super) fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
         if self.is_one_queue() { "" } else { subject }
     }
 
@@ -123,6 +123,18 @@ impl Progress {
         let mut indexes: Vec<_> = indexes.collect();
         indexes.sort_unstable();
         indexes
+    }
+
+    pub(super) fn first_pending(&self, log: &Subjects, subject: &str) -> Option<u64> {
+        let (.., pending) = self.split_one(subject, log.indexes(subject))?;
+        pending.first().copied()
+    }
+
+    /// Counts the operations of a subject from an index on as not done.
+    pub(super) fn repeat(&mut self, subject: &str, from: u64) {
+        if let Some(done) = self.done.get_mut(subject) {
+            *done = (from - 1).min(*done);
+        }
     }
 
     /// Counts the operations of a queue up to an index as done. Returns those that were not done before.

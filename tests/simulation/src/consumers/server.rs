@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftlog_application::table::Table;
 use raftlog_consumers::stored::Stored;
@@ -19,21 +20,31 @@ use replicate_log::{Checkpoint, ConsumersControl};
 
 use super::clients::Errand;
 use super::model::Model;
-use super::progress::Progress;
+use super::redelivery::Redelivery;
+use super::schedule::Schedule;
+use super::sight::Sight;
 use super::{Moment, World, decode, erasure};
 use crate::coverage::Seen;
 use crate::invariants::bounded;
 use crate::verdict::{Verdict, Violation, demand};
 
+/// After this time, the core answers with a status that may count operations as scheduled although they have become due.
+const STATUS_WAIT: Duration = Duration::from_millis(500);
+
 /// A call that is not answered yet.
 #[derive(Debug)]
 struct Asked {
     errand: Errand,
+    arrived: Moment,
     commit: OperationIndex,
-    /// The number of finished operations at its arrival, unless the consumer has had another start or filter since.
+    /// The number of finished operations at its arrival, unless the consumer has had a redelivery, or another start, filter or
+    /// schedule since.
     finished: Option<u64>,
     /// If it asks for a status: the numbers of operations that parked queues have held up since its arrival.
     parked: BTreeSet<u64>,
+    /// If it asks about a subject: the truth at each moment since its arrival.
+    sights: Vec<Sight>,
+    redelivery: Option<Redelivery>,
     /// It has changed what is stored.
     is_command: bool,
     /// It needs a higher feature level.
@@ -109,7 +120,12 @@ impl Server {
 
     fn moment(&self, now: Time) -> Moment {
         let log_time = self.log_time.map(|(reported, at)| reported + (now - at));
-        Moment { now, log_time }
+        let reported = self.log_time.map(|(reported, _)| reported);
+        Moment {
+            now,
+            log_time,
+            reported,
+        }
     }
 
     fn begin_handover(&mut self) {
@@ -214,10 +230,11 @@ impl Server {
             let stored = is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
             stored.map(|stored| Stored {
                 update: None,
+                shortening: None,
                 ..stored
             })
         };
-        let is_unavailable = self.log_time.is_none() && has_attempt_timeout(&errand.request);
+        let is_unavailable = self.log_time.is_none() && needs_level_5(&errand.request);
         let call = Call {
             caller: ConsumerCaller {
                 admin: true,
@@ -239,6 +256,13 @@ impl Server {
             };
             self.command(now, &errand, start - 1, [before.as_ref(), after.as_ref()], world)?;
         }
+        let redelivery = match (&errand.request, &after, self.epoch.models.get(errand.name)) {
+            (Request::Redeliver(request), Some(after), Some(model)) => {
+                Some(Redelivery::of(request, after, &model.progress, &world.log))
+            }
+            _ => None,
+        };
+        let arrived = self.moment(now);
         let mut model = self.epoch.models.get_mut(errand.name);
         if let (Request::Pull(pull), Some(model)) = (&errand.request, &mut model)
             && self.core.is_serving()
@@ -246,9 +270,12 @@ impl Server {
             model.pull(pull, &mut world.coverage);
         }
         let asked = Asked {
+            arrived,
             commit,
             finished: model.map(|model| model.progress.finished),
             parked: BTreeSet::new(),
+            sights: Vec::new(),
+            redelivery,
             is_command: before != after,
             is_unavailable,
             checkpoint: None,
@@ -271,7 +298,7 @@ impl Server {
         self.check(name, states[0], world)?;
         let is_full = self.epoch.is_full;
         let models = &mut self.epoch.models;
-        let begins_anew = match (&errand.request, models.get_mut(name), states) {
+        let outdates_views = match (&errand.request, models.get_mut(name), states) {
             (Request::Declare(request), Some(model), [Some(before), _]) => {
                 let given = request.settings.clone().unwrap_or_default();
                 let is_refused = is_full && model.is_changed_by(&request.worker, &given);
@@ -287,6 +314,13 @@ impl Server {
                 model.reset(position, &world.log);
                 true
             }
+            (Request::Pause(_) | Request::Resume(_), Some(model), _) => {
+                model.schedule.is_paused = matches!(errand.request, Request::Pause(_));
+                true
+            }
+            (Request::Redeliver(request), Some(model), [Some(before), Some(after)]) => {
+                model.redeliver(request, [before, after], world)
+            }
             (Request::Delete(_), ..) => models.remove(name).is_some(),
             (Request::Retry(request), Some(model), [Some(before), _]) => {
                 model.retry(request, before, &mut world.coverage);
@@ -298,13 +332,13 @@ impl Server {
             }
             _ => false,
         };
-        if begins_anew {
+        if outdates_views {
             self.forget_counts(name);
         }
         self.check(name, states[1], world)
     }
 
-    /// Gives up checking the statuses that were asked for before the consumer got another start or filter.
+    /// Gives up checking the statuses and subjects that were asked for before a command changed the work of the consumer.
     fn forget_counts(&mut self, name: &str) {
         for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
             asked.finished = None;
@@ -380,7 +414,11 @@ impl Server {
                 world.coverage.count(match purpose {
                     Purpose::Refill(_) => Seen::QueueRefilled,
                     Purpose::RefillAll => Seen::QueuesRefilled,
-                    Purpose::Scan | Purpose::Count(_) | Purpose::Erasures => Seen::Scanned,
+                    Purpose::Scan
+                    | Purpose::Count(_)
+                    | Purpose::CountDue(..)
+                    | Purpose::Subject(_)
+                    | Purpose::Erasures => Seen::Scanned,
                 });
                 if *purpose == Purpose::Erasures
                     && let Some(model) = self.epoch.models.get_mut(&read.consumer)
@@ -388,6 +426,7 @@ impl Server {
                     model.meet_erasures(operations, &world.log);
                 }
             }
+            (Found::Due { .. }, _) => world.coverage.count(Seen::DueCounted),
             (Found::Count(_) | Found::Failed, _) => {}
         }
         self.core.found(now, read, found);
@@ -417,6 +456,7 @@ impl Server {
         let names = world.clients.names();
         let states: Vec<_> = names.map(|name| (name, self.core.uncommitted(name))).collect();
         for (name, current) in &states {
+            self.follow_delay(now, name, current.as_ref(), world)?;
             self.check(name, current.as_ref(), world)?;
             self.note_parked(name, current.as_ref(), world);
             if let Some(current) = current {
@@ -428,6 +468,7 @@ impl Server {
             if let (Some(current), Some(model)) = (current, self.epoch.models.get_mut(name)) {
                 model.note_busy_workers(now, &pulling(&self.calls, name));
                 self.check_position(now, name, current.position, sent.as_ref())?;
+                self.note_sights(now, name, &current, world);
             }
         }
         let deadline = self.core.deadline();
@@ -487,6 +528,74 @@ impl Server {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Takes the delay that a poll has shortened, if it has.
+    fn follow_delay(
+        &mut self,
+        now: Time,
+        name: &str,
+        current: Option<&Stored>,
+        world: &mut World,
+    ) -> Verdict {
+        if let (Some(model), Some(current)) = (self.epoch.models.get_mut(name), current)
+            && Schedule::of(current).delay != model.schedule.delay
+        {
+            world.coverage.count(Seen::DelayShortened);
+            model.shorten(now, current)?;
+            self.forget_counts(name);
+        }
+        Ok(())
+    }
+
+    /// Notes the truth about subjects, for the answers that may show this moment.
+    fn note_sights(&mut self, now: Time, name: &str, current: &Stored, world: &World) {
+        let moment = self.moment(now);
+        for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
+            if let (Some(subject), Some(model)) =
+                (subject_of(&asked.errand.request), self.epoch.models.get(name))
+            {
+                asked
+                    .sights
+                    .push(Sight::of(moment, subject, model, current, &world.log));
+                asked.sights.dedup();
+            }
+        }
+    }
+
+    /// Checks the answer to a question about a subject, for the consumer whose owner has asked.
+    fn check_subject(
+        &self,
+        moment: Moment,
+        response: &v1::ListConsumersResponse,
+        asked: &Asked,
+        world: &mut World,
+    ) -> Verdict {
+        let name = asked.errand.name;
+        let model = self.epoch.models.get(name).filter(|_| asked.finished.is_some());
+        let (Some(subject), Some(model), Some(current)) = (
+            subject_of(&asked.errand.request),
+            model,
+            self.core.uncommitted(name),
+        ) else {
+            return Ok(());
+        };
+        let shown = response.consumers.iter().find(|consumer| consumer.name == name);
+        let queue = shown.and_then(|consumer| consumer.queue.as_ref());
+        demand(
+            queue.is_some() == model.progress.matches(subject),
+            "a question about a subject shows the consumers that have it",
+            || format!("'{subject}' of {name} is {queue:?}"),
+        )?;
+        let Some(queue) = queue else { return Ok(()) };
+        world.coverage.count(Seen::SubjectStateChecked);
+        let latest = Sight::of(moment, subject, model, &current, &world.log);
+        let mut sights = asked.sights.iter().chain([&latest]);
+        demand(
+            sights.any(|sight| sight.fits(queue, asked.commit)),
+            "the state of a subject was true at a moment of the call",
+            || format!("{queue:?} despite {latest:?} and {asked:?}"),
+        )
     }
 
     /// Notes how many operations are parked, for the statuses that may show this moment.
@@ -588,7 +697,7 @@ impl Server {
         let moment = self.moment(now);
         match (answer, &asked.errand.request, self.epoch.models.get_mut(name)) {
             (Ok(Response::Pull(response)), Request::Pull(pull), Some(model)) => {
-                model.lease(now, pull, response, &numbers, world)?;
+                model.lease(moment, pull, response, &numbers, world)?;
             }
             (Ok(Response::Acknowledge(response)), Request::Acknowledge(request), Some(model)) => {
                 let Model { leases, progress, .. } = model;
@@ -599,9 +708,23 @@ impl Server {
             }
             (Ok(Response::Get(response)), _, Some(model)) => {
                 let status = response.consumer.as_ref().and_then(|consumer| consumer.status);
-                check_status(&status.unwrap_or_default(), &asked, &model.progress, world)?;
+                let status = status.unwrap_or_default();
+                check_status(&status, &asked, model, world)?;
+                check_scheduled(moment, &status, &asked, model, world)?;
             }
-            (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.. })), ..) => {
+            (Ok(Response::List(response)), ..) => self.check_subject(moment, response, &asked, world)?,
+            (Err(Refusal::Busy(_)), Request::List(_), _) => world.coverage.count(Seen::SubjectUnread),
+            (Ok(Response::Pause(_)), ..) => world.coverage.count(Seen::ConsumerPaused),
+            (Ok(_) | Err(Refusal::Invalid(_) | Refusal::TooManyQueues(_)), Request::Redeliver(_), _) => {
+                demand(
+                    asked
+                        .redelivery
+                        .is_some_and(|redelivery| redelivery.permits(answer)),
+                    "the answer to a redelivery tells its effect",
+                    || format!("{answer:?}: {asked:?}"),
+                )?;
+            }
+            (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.., .. })), ..) => {
                 world.coverage.count(Seen::OperationDropped);
             }
             (Err(Refusal::OutOfRange { from, first }), ..) => {
@@ -617,7 +740,7 @@ impl Server {
             (Err(Refusal::Busy(_)), ..) if self.epoch.is_full => {
                 world.coverage.count(Seen::CommandRefusedFull);
             }
-            (Err(Refusal::FeatureUnavailable), ..) if asked.is_unavailable => {
+            (Err(Refusal::FeatureUnavailable(_)), ..) if asked.is_unavailable => {
                 world.coverage.count(Seen::SettingUnavailable);
             }
             (Err(Refusal::LeadershipLost), ..) => world.coverage.count(Seen::CommandInterrupted),
@@ -639,12 +762,21 @@ fn pulling<'a>(calls: &'a BTreeMap<CallId, Asked>, name: &str) -> Vec<&'a str> {
     workers.collect()
 }
 
-fn has_attempt_timeout(request: &Request) -> bool {
+fn needs_level_5(request: &Request) -> bool {
     let Request::Declare(declare) = request else {
-        return false;
+        return matches!(request, Request::Pause(_));
     };
     let settings = declare.settings.as_ref();
-    settings.is_some_and(|settings| settings.attempt_timeout_milliseconds > Some(0))
+    settings.is_some_and(|settings| {
+        settings.attempt_timeout_milliseconds() > 0 || settings.delay_milliseconds() > 0
+    })
+}
+
+fn subject_of(request: &Request) -> Option<&str> {
+    match request {
+        Request::List(list) => list.subject.as_deref(),
+        _ => None,
+    }
 }
 
 fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, OperationIndex> {
@@ -655,29 +787,70 @@ fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, Op
 }
 
 /// A status shows one moment between its call and its answer.
-fn check_status(
-    status: &v1::ConsumerStatus,
-    asked: &Asked,
-    progress: &Progress,
-    world: &mut World,
-) -> Verdict {
+fn check_status(status: &v1::ConsumerStatus, asked: &Asked, model: &Model, world: &mut World) -> Verdict {
     let (Some(pending), Some(finished)) = (status.pending, asked.finished) else {
         return Ok(());
     };
+    let progress = &model.progress;
+    let not_done = pending + status.scheduled();
     let count = |last| progress.count(&world.log, last);
     let truth = count(asked.commit.0)..=count(u64::MAX) + progress.finished - finished;
     world.coverage.count(Seen::PendingChecked);
     demand(
-        truth.contains(&pending),
-        "a status counts the pending operations",
-        || format!("{pending} instead of {truth:?}"),
+        truth.contains(&not_done),
+        "a status counts the operations that are not done",
+        || format!("{not_done} instead of {truth:?}"),
     )?;
     let unparked = status.pending_unparked;
+    if model.schedule.is_paused {
+        return demand(
+            status.paused && unparked == Some(0),
+            "a paused consumer asks for no workers",
+            || format!("{status:?}"),
+        );
+    }
     let leaves_out = |parked: &u64| unparked == Some(pending.saturating_sub(*parked));
     demand(
         asked.parked.iter().any(leaves_out),
         "a status counts the pending operations that are not parked",
         || format!("{unparked:?} of {pending}, with one of {:?} parked", asked.parked),
+    )
+}
+
+/// No due operation counts as scheduled. An operation that is not due counts as pending only if the position has passed it.
+fn check_scheduled(
+    moment: Moment,
+    status: &v1::ConsumerStatus,
+    asked: &Asked,
+    model: &Model,
+    world: &mut World,
+) -> Verdict {
+    let (Some(pending), Some(finished)) = (status.pending, asked.finished) else {
+        return Ok(());
+    };
+    if model.schedule.delay.is_zero() {
+        return demand(
+            status.scheduled == Some(0),
+            "nothing is scheduled without a delay",
+            || format!("{status:?}"),
+        );
+    }
+    if status.scheduled() > 0 {
+        world.coverage.count(Seen::ScheduledChecked);
+    }
+    let count = |last| model.progress.count(&world.log, last);
+    let last_due = |moment| model.schedule.last_due(moment, &world.log);
+    let is_exact = moment.now < asked.arrived.now + STATUS_WAIT;
+    let least = if is_exact {
+        count(last_due(asked.arrived).min(asked.commit.0))
+    } else {
+        0
+    };
+    let most = count(last_due(moment).max(status.position)) + model.progress.finished - finished;
+    demand(
+        (least..=most).contains(&pending),
+        "a status tells pending operations from scheduled ones",
+        || format!("{least} to {most} are pending: {status:?}"),
     )
 }
 

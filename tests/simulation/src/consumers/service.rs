@@ -1,8 +1,8 @@
 //! A service whose pods work for one consumer as the workers of the SDKs do: each declares the consumer, has one numbered pull at a time,
 //! extends its leases, and repeats an acknowledgement until that is answered.
 //!
-//! Its versions have different filters, and are rolled out pod by pod. Handlers fail and hang, and some operations kill their pod, which
-//! then starts again with its own version and another name. Pulls and their answers get lost or come late.
+//! Its versions have different filters and delays, and are rolled out pod by pod. Handlers fail and hang, and some operations kill their
+//! pod, which then starts again with its own version and another name. Pulls and their answers get lost or come late.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder, LeaseAction};
 use raftlog_time::Time;
 
 use super::clients::{Clients, Errand, settings_of};
+use super::steering::{DELAYS_MILLISECONDS, Scenario};
 use crate::coverage::{Coverage, Seen};
 
 /// A pod repeats a call that has got no answer this long after the wait that it has asked for.
@@ -38,10 +39,12 @@ const VERSIONS: [Version; 9] = [
     Version {
         is_named: true,
         entries: None,
+        delay_milliseconds: None,
     },
     Version {
         is_named: false,
         entries: Some([&["s0"], &["s1"]]),
+        delay_milliseconds: None,
     },
 ];
 
@@ -50,6 +53,7 @@ pub(super) struct Version {
     is_named: bool,
     /// `None` if it declares no filter, and takes whatever the consumer has.
     entries: Option<Entries>,
+    pub(super) delay_milliseconds: Option<u64>,
 }
 
 impl Version {
@@ -59,11 +63,17 @@ impl Version {
         Self {
             is_named: true,
             entries: Some(entries),
+            delay_milliseconds: None,
         }
     }
 
     pub(super) fn any(clients: &mut Clients) -> Self {
-        clients.one_of(&VERSIONS)
+        let mut version = clients.one_of(&VERSIONS);
+        if clients.scenario == Scenario::Steered {
+            let delay = Some(clients.one_of(&DELAYS_MILLISECONDS));
+            version.delay_milliseconds = clients.one_of(&[None, delay, delay, delay]);
+        }
+        version
     }
 
     pub(super) fn filter(self) -> Option<ConsumerFilter> {
@@ -267,6 +277,7 @@ impl Service {
             clients.one_of(&[0, ATTEMPT_TIMEOUT_MILLISECONDS, ATTEMPT_TIMEOUT_MILLISECONDS]);
         let settings = v1::ConsumerSettings {
             filter: pod.version.filter(),
+            delay_milliseconds: pod.version.delay_milliseconds,
             max_attempts: Some(self.max_attempts),
             attempt_timeout_milliseconds: sets_timeout.then_some(attempt_timeout),
             ..settings_of(self.order, At::First(true))
@@ -296,6 +307,7 @@ impl Service {
             wait_milliseconds: Some(wait_milliseconds),
             worker: pod.worker(),
             filter: pod.version.filter(),
+            delay_milliseconds: pod.version.delay_milliseconds,
             ..Default::default()
         };
         if pod.version.is_named {

@@ -1,14 +1,17 @@
-//! The subjects of the committed operations.
+//! The subjects and times of the committed operations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_consumers::Read;
+use raftlog_consumers::{Found, Read};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subjects {
     by_index: Vec<Arc<str>>,
+    /// Only steered runs have times other than 0.
+    times: Vec<UnixMicros>,
     /// Without erased operations: a consumer may or may not have done those.
     by_subject: BTreeMap<Arc<str>, Vec<u64>>,
     /// The erasure of each erased operation.
@@ -17,6 +20,11 @@ pub(crate) struct Subjects {
 
 impl Subjects {
     pub(crate) fn push(&mut self, subject: &str) {
+        self.push_at(subject, UnixMicros(0));
+    }
+
+    pub(super) fn push_at(&mut self, subject: &str, time: UnixMicros) {
+        self.times.push(time);
         self.by_index.push(subject.into());
         let last = self.last();
         self.by_subject.entry(subject.into()).or_default().push(last.0);
@@ -48,6 +56,19 @@ impl Subjects {
         &self.by_index[usize::try_from(index - 1).expect("the index fits")]
     }
 
+    pub(super) fn time_of(&self, index: u64) -> UnixMicros {
+        self.times[usize::try_from(index - 1).expect("the index fits")]
+    }
+
+    pub(super) fn last_time(&self) -> UnixMicros {
+        self.times.last().copied().unwrap_or_default()
+    }
+
+    /// The last operation that is old enough, or 0.
+    pub(super) fn last_with_time(&self, is_old_enough: impl Fn(UnixMicros) -> bool) -> OperationIndex {
+        OperationIndex(self.times.partition_point(|time| is_old_enough(*time)) as u64)
+    }
+
     pub(super) fn indexes(&self, subject: &str) -> &[u64] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
@@ -71,6 +92,20 @@ impl Subjects {
             **by > commit && (read.from..=to).contains(index) && read.selection.matches(self.of(index.0))
         });
         counts.sum::<u64>() + not_yet_erased.count() as u64
+    }
+
+    /// Counts only the operations whose time is at most `due_through`.
+    pub(super) fn count_due(&self, read: &Read, due_through: UnixMicros, commit: OperationIndex) -> Found {
+        let last_due = self.last_with_time(|time| time <= due_through);
+        let through = last_due.clamp(read.from - 1, read.to.unwrap_or(commit));
+        let due = Read {
+            to: Some(through),
+            ..read.clone()
+        };
+        Found::Due {
+            count: self.count(&due, commit),
+            through,
+        }
     }
 
     /// Whether a replicator with this commit index has to wait before it answers.

@@ -1,4 +1,4 @@
-//! The workers that have used one consumer under this leader, and the rule by which entries are removed from its filter.
+//! The workers that have used one consumer under this leader, and the rules by which its filter and its delay shrink.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,8 @@ pub(super) const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10);
 struct Worker {
     /// The filter of its latest pull. Without one, it has every entry.
     filter: Option<ConsumerFilter>,
+    /// The delay of its latest pull. Without one, it relies on that of the consumer.
+    delay: Option<Duration>,
     /// When it last held a pull or a lease.
     busy_at: Option<Time>,
     /// The highest number of its pulls since its declaration.
@@ -36,6 +38,8 @@ pub(super) struct Workers {
     since: Time,
     by_name: BTreeMap<String, Worker>,
     latest_update: Option<Update>,
+    /// The delay of the latest update that has had one.
+    updated_delay: Option<Duration>,
 }
 
 fn update_of(stored: &Stored) -> Option<Update> {
@@ -51,6 +55,7 @@ impl Workers {
             since: now,
             by_name: BTreeMap::new(),
             latest_update: None,
+            updated_delay: None,
         }
     }
 
@@ -58,16 +63,20 @@ impl Workers {
     pub(super) fn of(now: Time, stored: &Stored) -> Self {
         Self {
             latest_update: update_of(stored),
+            updated_delay: stored.shortening.as_ref().map(|shortening| shortening.delay),
             ..Self::new(now)
         }
     }
 
     /// Takes a declaration with `update`.
-    pub(super) fn declare(&mut self, name: &str, filter: Option<&ConsumerFilter>) {
+    pub(super) fn declare(&mut self, name: &str, given: &v1::ConsumerSettings) {
         if let Some(worker) = self.by_name.get_mut(name) {
             worker.last_pull = 0;
         }
-        if let Some(filter) = filter {
+        if let Some(delay) = given.delay_milliseconds {
+            self.updated_delay = Some(Duration::from_millis(delay));
+        }
+        if let Some(filter) = &given.filter {
             self.latest_update = Some(Update {
                 worker: name.to_owned(),
                 filter: filter.clone(),
@@ -83,6 +92,7 @@ impl Workers {
         }
         worker.last_pull = pull.number;
         worker.filter.clone_from(&pull.filter);
+        worker.delay = pull.delay_milliseconds.map(Duration::from_millis);
         true
     }
 
@@ -126,6 +136,28 @@ impl Workers {
         demand(
             now >= last_needed + ENTRY_STAYS_FOR,
             "an entry is removed only after ten minutes without a worker under this leader",
+            describe,
+        )
+    }
+
+    /// Checks a change of the delay without a declaration.
+    pub(super) fn check_shortening(&self, now: Time, [before, after]: [Duration; 2]) -> Verdict {
+        let describe = || format!("{before:?} becomes {after:?} with {self:?}");
+        demand(
+            after < before && self.updated_delay.is_some_and(|updated| updated <= after),
+            "a delay shrinks only as far as the latest update asks",
+            describe,
+        )?;
+        let losers = self
+            .by_name
+            .values()
+            .filter(|worker| worker.delay.is_none_or(|own| own > after));
+        let last_needed = losers
+            .filter_map(|worker| worker.busy_at)
+            .fold(self.since, Ord::max);
+        demand(
+            now >= last_needed + ENTRY_STAYS_FOR,
+            "a delay shrinks only after ten minutes without a worker that has a longer one",
             describe,
         )
     }

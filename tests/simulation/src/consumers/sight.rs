@@ -1,0 +1,58 @@
+//! The truth about one subject at one moment. The answer to a question about the subject has to fit a moment since its call.
+
+use raftlog_consumers::stored::Stored;
+use raftlog_proto::v1::{ConsumerOrder, SubjectProgress, SubjectState};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+use super::model::Model;
+use super::{Moment, Subjects};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Sight {
+    order: ConsumerOrder,
+    position: OperationIndex,
+    /// The first operation that is not done.
+    first: Option<u64>,
+    /// Set if that operation is not due yet.
+    due_time: Option<UnixMicros>,
+    may_be_leased: bool,
+    is_parked: bool,
+}
+
+impl Sight {
+    pub(super) fn of(moment: Moment, subject: &str, model: &Model, current: &Stored, log: &Subjects) -> Self {
+        let queue = model.progress.queue_of(subject);
+        let first = model.progress.first_pending(log, subject);
+        let scheduled = first.filter(|first| *first > model.schedule.last_due(moment, log));
+        Self {
+            order: model.progress.order(),
+            position: current.position,
+            first,
+            due_time: scheduled.map(|index| model.schedule.due_time(index, log)),
+            may_be_leased: model.leases.may_run(queue),
+            is_parked: current.rows.get(queue).is_some_and(|row| row.is_parked),
+        }
+    }
+
+    /// Whether this is a true answer to a call that has arrived at this commit index.
+    pub(super) fn fits(&self, answer: &SubjectProgress, commit: OperationIndex) -> bool {
+        let is_first = self.first == Some(answer.index);
+        let is_passed = answer.index <= self.position.0;
+        // With a single queue, the state depends on the operations of other subjects, and not on the position.
+        let is_one_queue = self.order == ConsumerOrder::Log;
+        match answer.state() {
+            // A lease that has lost its operations still shows the first of them.
+            SubjectState::Leased => self.may_be_leased,
+            _ if answer.out_of_range => self.first.is_none_or(|first| first >= answer.index),
+            SubjectState::Done => self.first.is_none_or(|first| first > commit.0),
+            SubjectState::Parked => is_first && self.is_parked,
+            SubjectState::Ready | SubjectState::Waiting => {
+                is_first && !self.is_parked && (is_passed || is_one_queue)
+            }
+            SubjectState::Scheduled => is_first && self.due_time == Some(UnixMicros(answer.due_time_micros)),
+            SubjectState::Behind => is_first && self.due_time.is_none() && (!is_passed || is_one_queue),
+            SubjectState::Unspecified => false,
+        }
+    }
+}
