@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use processes::cluster::{Cluster, Options};
+use processes::released::{Released, Version};
 use processes::{api, binaries, process};
 use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
-use super::{archive, lose_all_data, restore_with};
+use super::{archive, lose_all_data, restore_with, url};
 use crate::consumers::{Consumer, append_all, indexes, workers};
 
 #[test_support::test]
@@ -158,6 +159,56 @@ async fn no_new_cluster_continues_a_lease_a_wait_or_an_update() {
     cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
     restore_backup(&mut cluster, &file).await;
     expect_no_workers(&worker, &lease).await;
+}
+
+#[test_support::test]
+async fn a_delay_and_a_pause_survive_a_restore() {
+    let (mut cluster, consumer) = workers::start(json!({"delay": "1h"})).await;
+    consumer.http.append("a", "x").await;
+    cluster.wait_until_executed(1).await;
+    let worker = consumer.as_worker("pod-1");
+    worker
+        .ask("PUT ?update=true", json!({"delay": "1s"}))
+        .await
+        .json(200);
+    consumer.ask("POST /pause", Value::Null).await.json(200);
+    archive(&cluster, &["--once"]).await.expect(0, &[]);
+    restore_with(&mut cluster, &[]).await;
+    cluster.wait_until_ready().await;
+    let expected = json!({"delay": "1h", "requested_delay": null, "paused": true, "scheduled": 1});
+    consumer.wait_for(expected).await;
+    consumer.ask("POST /resume", Value::Null).await.json(200);
+    assert!(consumer.pull("wait=0s").await.is_empty());
+    consumer
+        .ask("PUT ?update=true", json!({"delay": "1ms"}))
+        .await
+        .json(200);
+    assert_eq!(consumer.consume(1).await, [1]);
+}
+
+#[test_support::test]
+async fn the_archiver_of_version_0_3_refuses_a_delay_and_a_pause_instead_of_dropping_them() {
+    let release = Released::unpack(Version::V0_3);
+    let (cluster, consumer) = workers::start(json!({"delay": "1h"})).await;
+    consumer.http.append("a", "x").await;
+    cluster.wait_until_executed(1).await;
+    let url = url(&cluster);
+    let arguments = cluster.with_addresses(&["archive", "--to", &url]);
+    let expect_refusal = async || {
+        let mut archiver = process::Process::spawn("archiver", &release.path("raftctl"), &arguments);
+        let is_refusal = |line: &str| line.contains("invalid table of consumers");
+        archiver.wait_for_line_after(0, "its refusal", is_refusal).await;
+        archiver.kill().await;
+    };
+    expect_refusal().await;
+    consumer
+        .ask("PUT ?update=true", json!({"delay": "0s"}))
+        .await
+        .json(200);
+    consumer.ask("POST /pause", Value::Null).await.json(200);
+    expect_refusal().await;
+    archive(&cluster, &["--once"]).await.expect(0, &[]);
+    archive(&cluster, &["verify"]).await.expect(0, &["intact"]);
 }
 
 /// Leaves an update without the prefix `b/`, a queue that waits for an hour, and a running lease, which it returns.

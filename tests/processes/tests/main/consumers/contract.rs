@@ -55,7 +55,14 @@ async fn consumers_keep_their_contract_through_a_follower() {
     let pull = orders.waiting_pull().await;
     assert_eq!(orders.ask("DELETE", NONE).await.status, 204);
     pull.await.unwrap().problem(404, "NO_SUCH_CONSUMER");
-    for line in ["GET", "DELETE", "POST /pull", "GET /queues"] {
+    for line in [
+        "GET",
+        "DELETE",
+        "POST /pull",
+        "GET /queues",
+        "POST /pause",
+        "POST /resume",
+    ] {
         orders.ask(line, NONE).await.problem(404, "NO_SUCH_CONSUMER");
     }
     shell_loop(&cluster, follower).await;
@@ -70,12 +77,13 @@ async fn declarations(http: &Http) -> Consumer {
     let given = json!({"prefixes": ["orders/"], "start": "first"});
     let settings = json!({
         "name": "orders", "subjects": [], "prefixes": ["orders/"], "order": "subject", "start": "first", "lease_timeout": "30s",
-        "backoff_min": "1s", "backoff_max": "1m", "max_attempts": 0, "attempt_timeout": null, "owner": "",
+        "backoff_min": "1s", "backoff_max": "1m", "max_attempts": 0, "attempt_timeout": null, "delay": null, "owner": "",
     });
     let mut expected = json!({
         "position": 0, "pending": 0, "oldest_pending_index": null, "oldest_pending_time": null, "ready": 0, "leased": 0, "waiting": 0,
         "parked": 0, "waiting_pulls": 0, "last_pull_time": null, "stalled": null, "pending_unparked": 0, "failing": 0,
-        "oldest_failing": null, "longest_leased": null, "unserved_queues": 0, "unserved": null,
+        "oldest_failing": null, "longest_leased": null, "unserved_queues": 0, "unserved": null, "scheduled": 0, "next_due_time": null,
+        "requested_delay": null, "paused": false,
     });
     expected
         .as_object_mut()
@@ -248,6 +256,9 @@ async fn bad_input(orders: &Consumer) {
         ("PUT", json!({"max_attempts": -1})),
         ("PUT", json!({"attempt_timeout": 5})),
         ("PUT", json!({"attempt_timeout": "25h"})),
+        ("PUT", json!({"delay": 5})),
+        ("PUT", json!({"delay": "401d"})),
+        ("PUT", json!({"paused": true})),
         ("PUT -new", json!({})),
         ("PUT -new", json!({"start": {"index": 7}})),
         ("PUT -new", json!({"start": {"time": "yesterday"}})),
@@ -289,6 +300,13 @@ async fn bad_input(orders: &Consumer) {
         ("POST /drop", json!({"indexes": ["1"]})),
         ("POST /reset", json!({})),
         ("POST /reset", json!({"start": {"index": 7}})),
+        ("POST /pause", json!({"subject": "orders/a"})),
+        ("POST /redeliver", json!({"subject": "orders/a"})),
+        ("POST /redeliver", json!({"from": 1})),
+        ("POST /redeliver", json!({"subject": "orders/a", "from": 0})),
+        ("POST /redeliver", json!({"subject": "orders/a", "from": 6})),
+        ("POST /redeliver", json!({"subject": "orders/\n", "from": 1})),
+        ("POST /redeliver", json!({"subject": "other", "from": 1})),
     ] {
         let answer = orders.ask(line, body).await;
         assert_eq!(answer.status, 400, "{line}: {answer:?}");

@@ -151,8 +151,15 @@ async fn leases_survive_a_stop_only_once_level_5_is_raised() {
     assert_eq!(consumer.consume(2).await, [1, 3]);
 
     let limit = json!({"attempt_timeout": "1h"});
-    let refused = consumer.ask("PUT", limit.clone()).await;
-    refused.problem(503, "FEATURE_UNAVAILABLE");
+    for (line, body) in [
+        ("PUT", limit.clone()),
+        ("PUT", json!({"delay": "1h"})),
+        ("POST /pause", Value::Null),
+    ] {
+        consumer.ask(line, body).await.problem(503, "FEATURE_UNAVAILABLE");
+    }
+    consumer.ask("PUT", json!({"delay": "0s"})).await.json(200);
+    assert_eq!(consumer.progress("unused").await["state"], "done");
     cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
     consumer.ask("PUT", limit).await.json(200);
     let slow = begin_work(&consumer).await;

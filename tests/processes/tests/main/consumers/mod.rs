@@ -1,10 +1,12 @@
 //! Consumers in clusters of three members, mostly through the HTTP API.
 
 mod contract;
+mod delay;
 mod failover;
 mod handover;
 mod limits;
 mod retention;
+mod steering;
 mod unset_fields;
 pub(crate) mod workers;
 
@@ -78,6 +80,17 @@ impl Consumer {
             has_all.then_some(()).ok_or(status.to_string())
         })
         .await;
+    }
+
+    /// How far the consumer is with a subject, which has to be safe in a URL.
+    async fn progress(&self, subject: &str) -> Value {
+        let listed = self
+            .http
+            .get(&format!("/v1/consumers?subject={subject}"))
+            .await
+            .json(200);
+        let mut consumers = listed["consumers"].as_array().unwrap().iter();
+        consumers.find(|consumer| consumer["name"] == self.name).unwrap()["queue"].clone()
     }
 
     pub(crate) async fn pull(&self, parameters: &str) -> Vec<Value> {

@@ -173,12 +173,15 @@ async fn a_running_lease_ends_only_by_force() {
     assert_eq!(indexes(&c.lease("").await), [3]);
 
     let node = cluster.node(1).process();
-    for (words, is_forced) in [
-        ("Audit: DropOperations of c from", false),
-        ("Audit: RetryQueues of c from", true),
-        ("Audit: DropOperations of c from", true),
+    for (words, details) in [
+        ("Audit: DropOperations of c from", ", index 1"),
+        ("Audit: RetryQueues of c from", ", with force"),
+        ("Audit: DropOperations of c from", ", index 2, with force"),
     ] {
-        let is_audit = |line: &str| line.contains(words) && line.contains(", with force") == is_forced;
+        let is_forced = |text: &str| text.contains(", with force");
+        let is_audit = |line: &str| {
+            line.contains(words) && line.contains(details) && is_forced(line) == is_forced(details)
+        };
         node.wait_for_line_after(0, words, is_audit).await;
     }
 }

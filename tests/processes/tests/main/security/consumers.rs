@@ -64,6 +64,9 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
         ("POST /retry", json!({"all": true})),
         ("POST /drop", json!({"indexes": [1]})),
         ("POST /reset", new()),
+        ("POST /pause", NONE),
+        ("POST /resume", NONE),
+        ("POST /redeliver", json!({"subject": "a", "from": 1})),
     ];
     for (line, body) in uses {
         for other in [&bill, &blind, &viewer] {
@@ -77,7 +80,12 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
             .await
             .problem(401, "UNAUTHENTICATED");
     }
-    for path in ["/v1/consumers", "/v1/consumers/mail", "/v1/consumers/mail/queues"] {
+    for path in [
+        "/v1/consumers",
+        "/v1/consumers?subject=a",
+        "/v1/consumers/mail",
+        "/v1/consumers/mail/queues",
+    ] {
         viewer.get(path).await.json(200);
         blind.get(path).await.problem(403, "FORBIDDEN");
     }

@@ -451,6 +451,13 @@ impl Caller {
             "POST /v1/consumers/{name}/retry" => (String::new(), json!({"all": true})),
             "POST /v1/consumers/{name}/drop" => (String::new(), json!({"indexes": [index]})),
             "POST /v1/consumers/{name}/reset" => (String::new(), json!({"start": "first"})),
+            "POST /v1/consumers/{name}/pause" | "POST /v1/consumers/{name}/resume" => {
+                (String::new(), json!({}))
+            }
+            "POST /v1/consumers/{name}/redeliver" => {
+                (String::new(), json!({"subject": subject, "from": index}))
+            }
+            "GET /v1/consumers" if index % 2 == 1 => (format!("subject={subject}"), Value::Null),
             _ if route.starts_with("GET") || route.starts_with("DELETE") => (String::new(), Value::Null),
             _ => panic!("{route} answers limited clients: let this test ask for it"),
         };
@@ -474,6 +481,9 @@ impl Caller {
         let is_of_others = self.is_limited && path.contains("/theirs");
         let expected: &[u16] = if is_of_others {
             &[403]
+        } else if route.ends_with("/redeliver") {
+            // The subject may be outside the filter, or the index beyond the position.
+            &[200, 400, 403, 404]
         } else {
             &[200, 201, 204, 403, 404, 412, 422]
         };
