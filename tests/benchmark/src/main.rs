@@ -24,7 +24,9 @@ use processes::stateless::Stateless;
 use raftlog_process::signals::Signals;
 use state_machine::InMemory;
 
-use crate::cases::{consumers, delivery, events, failover, history, outputs, speed, storage, subjects};
+use crate::cases::{
+    consumers, delivery, events, failover, history, import, outputs, speed, storage, subjects, timeouts,
+};
 
 /// Measure this build next to another build, etcd and NATS.
 #[derive(Debug, Parser)]
@@ -38,6 +40,8 @@ enum Command {
     Storage(storage::Flags),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
     Subjects(subjects::Flags),
+    /// The rate of raftctl import next to that of the Rust SDK, and its memory
+    Import(import::Flags),
     /// The delay of many streams of server-sent events, and their effect on commits
     Events(events::Flags),
     /// How fast the executor http delivers a backlog
@@ -46,6 +50,8 @@ enum Command {
     Push(delivery::push::Flags),
     /// How fast workers of consumers are, and what consumers cost others
     Consumers(consumers::Flags),
+    /// The memory of timeouts that wait for the delay of a consumer, and how late they arrive
+    Timeouts(timeouts::Flags),
     /// How soon the outputs of a state machine are committed, and what they cost callers
     Outputs(outputs::Flags),
     /// The time without commits after the leader is killed
@@ -64,10 +70,12 @@ fn main() -> ExitCode {
         Command::History(flags) => until_interrupted(history::run(&flags)),
         Command::Storage(flags) => until_interrupted(storage::run(&flags)),
         Command::Subjects(flags) => until_interrupted(subjects::run(&flags)),
+        Command::Import(flags) => until_interrupted(import::run(&flags)),
         Command::Events(flags) => until_interrupted(events::run(&flags)),
         Command::Delivery(flags) => until_interrupted(delivery::run(&flags)),
         Command::Push(flags) => until_interrupted(delivery::push::run(&flags)),
         Command::Consumers(flags) => until_interrupted(consumers::run(&flags)),
+        Command::Timeouts(flags) => until_interrupted(timeouts::run(&flags)),
         Command::Outputs(flags) => until_interrupted(outputs::run(&flags)),
         Command::Failover(flags) => until_interrupted(failover::run(&flags)),
         Command::ServeStateMachine => return state_machine::run(Stateless::default()),

@@ -150,6 +150,16 @@ async fn consumers_compare_with_their_baselines() {
 }
 
 #[test_support::test]
+async fn timeouts_are_compared_with_a_log_without_a_consumer() {
+    let rows = [
+        "2000 waiting / 2000 without a consumer | peak MiB of the leader's replicator",
+        "2000 waiting | KiB in the consumer's cache",
+        "single | ms late, most",
+    ];
+    expect_rows("timeouts --members 1 --waiting 2000 --single 2", &rows).await;
+}
+
+#[test_support::test]
 async fn history_compares_lengths() {
     let rows = [
         "2000 operations / 1000 operations | ms to read a subject",
@@ -191,6 +201,12 @@ async fn subjects_compares_pages() {
         "a subject with 1000 operations / 10000 subjects | ms for a page with operations",
     ];
     expect_rows("subjects --subjects 11000 --busy 1000", &rows).await;
+}
+
+#[test_support::test]
+async fn import_compares_with_the_sdk() {
+    let rows = ["import / sdk | operations/s", "import | peak MiB of raftctl"];
+    expect_rows(&format!("import --operations 5000 --members 1 {SHORT}"), &rows).await;
 }
 
 #[test_support::test]
