@@ -8,8 +8,6 @@ import { Warnings } from "./warnings.js";
 export const HOUR = 3_600_000;
 const SECOND = 1_000;
 const UNITS: Record<string, number> = { ms: 1, s: SECOND, m: 60_000, h: HOUR, d: 24 * HOUR };
-/** A node takes no more digits in a duration. */
-const DURATION_NUMBER_MAX = 999_999_999;
 /** A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay does not grow. */
 const PROMPT_DELAY = 40;
 const PROMPT_RETRIES_MAX = 60;
@@ -38,8 +36,7 @@ export function duration(milliseconds: number | undefined): string | undefined {
 
 /** Rounding down would let operations come early. */
 export function delayDuration(milliseconds: number | undefined): string | undefined {
-  if (milliseconds === undefined) return undefined;
-  return milliseconds > DURATION_NUMBER_MAX ? `${Math.ceil(milliseconds / SECOND)}s` : `${Math.ceil(milliseconds)}ms`;
+  return milliseconds === undefined ? undefined : duration(Math.ceil(milliseconds));
 }
 
 /** Version 0.3.0 refuses a path, a parameter or a field that it does not know like any invalid request, with these words. */

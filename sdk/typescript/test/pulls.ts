@@ -41,7 +41,7 @@ await test("the delay is rounded up, and travels in pulls", async () => {
     return Promise.resolve(url.includes("/pull") ? problem(404, "NO_SUCH_CONSUMER") : Response.json({ lease_timeout: "1h", delay: "9600h" }));
   };
   const client = new Client("a:1", { fetch });
-  for (const [delay, sent] of [[undefined, undefined], [0, "0ms"], [1.1, "2ms"], [2_000_000_001, "2000001s"]] as const) {
+  for (const [delay, sent] of [[undefined, undefined], [0, "0ms"], [1.1, "2ms"], [2_000_000_001, "2000000001ms"]] as const) {
     await assert.rejects(client.consume("a", { start: "new", delay }, () => undefined), { reason: "NO_SUCH_CONSUMER" });
     assert.deepEqual(delays.splice(0), [sent, sent]);
   }
