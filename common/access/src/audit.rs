@@ -12,6 +12,7 @@ use raftlog_process::clock;
 use raftlog_time::bucket::Bucket;
 use tonic::Status;
 
+use crate::consumers::Force;
 use crate::identity::Identity;
 
 /// At most this many refused calls are logged in a row, and per second. The metric counts all.
@@ -96,10 +97,19 @@ impl Audit {
         tracing::info!(method, from = address(from), %identity, "Audit: {method} from {} by {identity}", address(from));
     }
 
-    /// Like [`Audit::admitted`], for a call with `force`.
-    pub(crate) fn forced(method: &str, from: Option<SocketAddr>, identity: &Identity) {
+    /// Like [`Audit::admitted`], for a command about a consumer.
+    pub(crate) fn command(
+        method: &str,
+        target: Option<&str>,
+        force: Force,
+        from: Option<SocketAddr>,
+        identity: &Identity,
+    ) {
         let from = address(from);
-        tracing::info!(method, from, %identity, force = true, "Audit: {method} from {from} by {identity}, with force");
+        let force = (force == Force::Used).then_some(true);
+        let details = target.into_iter().chain(force.and(Some("with force")));
+        let details: String = details.flat_map(|detail| [", ", detail]).collect();
+        tracing::info!(method, from, %identity, force, "Audit: {method} from {from} by {identity}{details}");
     }
 }
 

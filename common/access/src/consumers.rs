@@ -94,11 +94,16 @@ pub enum Force {
     Unused,
 }
 
-/// Writes the audit line for a command that has changed a consumer. The name has to be valid, because it is not escaped.
-pub fn audit_consumer(method: &str, name: &str, force: Force, identity: &Identity, from: Option<SocketAddr>) {
+/// Writes the audit line for a command that has changed a consumer. `target` names the operations that it has changed. Neither that nor
+/// the name is escaped, so both have to be safe for a terminal.
+pub fn audit_consumer(
+    method: &str,
+    name: &str,
+    target: Option<&str>,
+    force: Force,
+    identity: &Identity,
+    from: Option<SocketAddr>,
+) {
     let method = format!("{method} of {name}");
-    match force {
-        Force::Used => Audit::forced(&method, from, identity),
-        Force::Unused => Audit::admitted(&method, from, identity),
-    }
+    Audit::command(&method, target, force, from, identity);
 }

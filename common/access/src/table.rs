@@ -52,6 +52,9 @@ pub static TABLE: &[Row] = {
         row("Consumers/RetryQueues", OwnConsumers, &["POST /v1/consumers/{name}/retry"]),
         row("Consumers/DropOperations", OwnConsumers, &["POST /v1/consumers/{name}/drop"]),
         row("Consumers/ResetConsumer", OwnConsumers, &["POST /v1/consumers/{name}/reset"]),
+        row("Consumers/PauseConsumer", OwnConsumers, &["POST /v1/consumers/{name}/pause"]),
+        row("Consumers/ResumeConsumer", OwnConsumers, &["POST /v1/consumers/{name}/resume"]),
+        row("Consumers/Redeliver", OwnConsumers, &["POST /v1/consumers/{name}/redeliver"]),
         // Their operations have no subject.
         row("Operations/SubmitClientRequest", Nothing, &[]),
         row("Operations/SubmitMany", Nothing, &[]),

@@ -1,4 +1,4 @@
-//! The values of the table that concern only the running cluster: leases, waits, the latest update of a filter, and the last erasure. A new
+//! The values of the table that concern only the running cluster: leases, waits, updates that wait, and the last erasure. A new
 //! cluster forgets them with its first entry, as it forgets sessions, and archivers do not get them. They exist from feature level 5 on.
 //!
 //! The crate `raftlog-consumers` defines their format, and depends on this one. A test in `raftlog-archive` checks that both agree.
@@ -13,6 +13,10 @@ use crate::table::{Change, Changes, Group, Table};
 
 /// The whole key of the update.
 const UPDATE: u8 = b'u';
+/// The whole key of the shorter delay that an update has asked for.
+const SHORTENING: u8 = b'r';
+/// The whole key of a consumer's delay. It is a setting, so a new cluster keeps it.
+const DELAY: u8 = b'd';
 /// The whole key of the last erasure that a consumer obeys.
 const ERASURE: u8 = b'e';
 /// The first byte of the key of a lease, which a subject follows.
@@ -27,6 +31,11 @@ const ROW_START_BYTES: usize = 17;
 const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
 
 impl Table {
+    /// Whether any consumer has a delay.
+    pub fn has_delays(&self) -> bool {
+        self.groups().any(|(_, group)| group.contains_key(&[DELAY][..]))
+    }
+
     /// Whether every consumer has cleared the errors that may quote data of the erasures up to this index.
     pub fn obeys_erasures(&self, through: OperationIndex) -> bool {
         self.groups().all(|(_, group)| {
@@ -51,7 +60,7 @@ fn values_to_forget_workers(group: &Group) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut values = BTreeMap::new();
     for (key, value) in group {
         match (&key[..], value.get(..ROW_START_BYTES)) {
-            ([UPDATE | ERASURE] | [LEASE, ..], _) => {
+            ([UPDATE | SHORTENING | ERASURE] | [LEASE, ..], _) => {
                 values.insert(key.clone(), None);
             }
             ([WAITING_QUEUE, subject @ ..], Some(start)) => {

@@ -29,6 +29,8 @@ pub struct Call {
     pub time: UnixMicros,
     /// If the start of the request is "first" or a time: the result of the driver's search for that index in the log. The driver may leave
     /// it `None` until the core asks for it with [`Intake::StartNeeded`]. A failed search matters only if the core uses the start.
+    ///
+    /// For a redelivery, the driver may give its own check of the first index here. The core does not ask for it.
     pub start: Option<Result<OperationIndex, Refusal>>,
 }
 
@@ -47,6 +49,25 @@ pub fn start_of(request: &Request) -> Option<v1::consumer_start::At> {
         Request::Declare(declare) => declare.settings.as_ref()?.start?.at,
         Request::Reset(reset) => reset.start?.at,
         _ => None,
+    }
+}
+
+/// The name of the consumer that a request may change, if the request is a command.
+pub fn changed_consumer(request: &Request) -> Option<&String> {
+    match request {
+        Request::Declare(request) => Some(&request.name),
+        Request::Delete(request) => Some(&request.name),
+        Request::Retry(request) => Some(&request.name),
+        Request::Drop(request) => Some(&request.name),
+        Request::Reset(request) => Some(&request.name),
+        Request::Pause(request) => Some(&request.name),
+        Request::Resume(request) => Some(&request.name),
+        Request::Redeliver(request) => Some(&request.name),
+        Request::Get(_)
+        | Request::List(_)
+        | Request::Queues(_)
+        | Request::Pull(_)
+        | Request::Acknowledge(_) => None,
     }
 }
 
@@ -100,11 +121,21 @@ pub enum Refusal {
         "consumer {0} has other subjects or prefixes: declare it with update=true to change them, or use another name"
     )]
     OtherFilter(String),
-    /// The declaration has `attempt_timeout`, which the feature level does not permit.
+    /// The declaration has a shorter delay.
     #[error(
-        "attempt_timeout needs feature level 5: upgrade all members, and see 'raftctl feature-level', or leave the setting out"
+        "consumer {0} has a longer delay: declare it with update=true to shorten that, or use another name"
     )]
-    FeatureUnavailable,
+    LongerDelay(String),
+    /// The feature level does not permit this setting or command.
+    #[error(
+        "{0} needs feature level 5: upgrade all members, and see 'raftctl feature-level', or do without it"
+    )]
+    FeatureUnavailable(&'static str),
+    /// A redelivery would have to open a queue.
+    #[error(
+        "consumer {0} has no room for another open queue: see 'raftctl consumer show {0}', and try again once some are done"
+    )]
+    TooManyQueues(String),
     /// The cluster or the owner has this many consumers.
     #[error(
         "{0} has {1} consumers, which is the limit: if you can lose its position and pending work, delete one that is no longer \
@@ -125,6 +156,11 @@ pub enum Refusal {
         /// The first later operation that is kept. A member that lags may keep earlier ones, so the start `first` can lead back to the gap.
         first: OperationIndex,
     },
+    /// A redelivery begins before this operation, which is the first that a member keeps. Its queue would stall.
+    #[error(
+        "the members keep only the operations from {0} on: redeliver from that index, or from a later one"
+    )]
+    NotKept(OperationIndex),
     /// This replicator does not serve consumers now.
     #[error("the leader is changing, or its replicator does not serve consumers yet: try again")]
     NotLeading,
@@ -140,11 +176,12 @@ impl Refusal {
             Self::Invalid(_) => reason::INVALID_REQUEST,
             Self::Forbidden(_) | Self::OutsidePrefixes(_) => reason::FORBIDDEN,
             Self::NoSuchConsumer(_) => reason::NO_SUCH_CONSUMER,
-            Self::OtherOrder(_) | Self::OtherFilter(_) => reason::CONSUMER_DIFFERS,
-            Self::FeatureUnavailable => reason::FEATURE_UNAVAILABLE,
+            Self::OtherOrder(_) | Self::OtherFilter(_) | Self::LongerDelay(_) => reason::CONSUMER_DIFFERS,
+            Self::TooManyQueues(_) => reason::NOT_APPLICABLE,
+            Self::FeatureUnavailable(_) => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
-            Self::OutOfRange { .. } => reason::OUT_OF_RANGE,
+            Self::OutOfRange { .. } | Self::NotKept(_) => reason::OUT_OF_RANGE,
             Self::NotLeading => reason::NO_LEADER,
             Self::LeadershipLost => reason::LEADERSHIP_LOST,
         }

@@ -127,6 +127,14 @@ fn merged(first: &ConsumerFilter, second: &ConsumerFilter) -> ConsumerFilter {
     }
 }
 
+/// Checks a subject that names a queue. The empty one stands for the operations without a subject.
+pub(crate) fn check_queue_name(subject: &str) -> Result<(), Refusal> {
+    require(
+        check_subject(subject).is_ok(),
+        "a subject has at most 256 bytes, and no control characters",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

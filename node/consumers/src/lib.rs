@@ -16,9 +16,10 @@
 //! | match | a committed operation that the consumer's filter selects, unless it is erased |
 //! | queue | the matches of one subject, or all matches if the order is `log` |
 //! | open queue | a queue with a match that the position has passed, and that is not done |
+//! | scheduled | a match is scheduled until the consumer's delay has passed, and then **due** |
 //! | worker | a client that pulls leases, and acknowledges them |
 //! | lease | the next operations of one queue, which one worker has for a limited time |
-//! | command | a call that changes a consumer: declare, delete, retry, drop or reset |
+//! | command | a call that changes a consumer: declare, delete, retry, drop, reset, pause, resume or redeliver |
 //! | checkpoint | an entry of the node's log with the changes of the stored table |
 //! | handover | the end of an epoch before a planned stop, which stores the running leases for the next |
 //! | epoch | a period in which this replicator serves consumers; it begins from the committed table |
@@ -46,7 +47,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::ConsumersControl;
 
-pub use api::{Call, CallId, Effect, Intake, Refusal, Request, Response, start_of};
+pub use api::{Call, CallId, Effect, Intake, Refusal, Request, Response, changed_consumer, start_of};
 use epoch::Epoch;
 pub use filter::matches;
 use log_clock::LogClock;
@@ -165,11 +166,14 @@ impl ConsumerCore {
                     self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
                 }
             }
-            (ConsumersControl::LogTime(reported), _) => {
+            (ConsumersControl::LogTime(reported), epoch) => {
                 self.context.log_clock = Some(LogClock {
                     reported,
                     reported_at: now,
                 });
+                if let Some(epoch) = epoch {
+                    epoch.time_reported(&self.context);
+                }
             }
             (ConsumersControl::End, _) => {
                 self.end_epoch();

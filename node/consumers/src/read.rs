@@ -5,7 +5,9 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 
+use crate::api::CallId;
 use crate::filter;
 
 /// Identifies a consumer for as long as its start and its filter stay the same.
@@ -44,6 +46,10 @@ pub enum Purpose {
     Erasures,
     /// To count the selected operations for the tally with this number. The result is [`Found::Count`].
     Count(u64),
+    /// To count only those whose time is at most this. The result is [`Found::Due`].
+    CountDue(u64, UnixMicros),
+    /// For the first operation of the subject that this call asks about.
+    Subject(CallId),
 }
 
 /// A request for the selected operations from an index on, without stubs. Each gets one result, unless it is replaced or forgotten.
@@ -78,6 +84,13 @@ pub enum Found {
     },
     /// The number of the selected operations in the whole range.
     Count(u64),
+    /// The part of the range that is due.
+    Due {
+        /// The number of its selected operations.
+        count: u64,
+        /// Its last index, or the index before the range if nothing is due.
+        through: OperationIndex,
+    },
     /// No member has the first index.
     Gone {
         /// The oldest operation that a member has.

@@ -19,6 +19,7 @@ pub(crate) const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(
 pub(crate) const WAIT_MAX: Duration = Duration::from_hours(24);
 const BACKOFFS: RangeInclusive<Duration> = Duration::from_millis(1)..=WAIT_MAX;
 const ATTEMPT_TIMEOUT_MAX: Duration = Duration::from_hours(24);
+pub(crate) const DELAY_MAX: Duration = Duration::from_hours(400 * 24);
 /// A backoff is shortened or lengthened at random by up to this share, so that queues that failed together are not retried together.
 const JITTER: f64 = 0.25;
 
@@ -43,6 +44,9 @@ pub struct Settings {
     backoff_max: Duration,
     max_attempts: u32,
     pub(crate) attempt_timeout: Option<Duration>,
+    pub(crate) delay: Duration,
+    /// No declaration changes this, and clients see it in the status.
+    pub(crate) is_paused: bool,
     pub(crate) owner: String,
 }
 
@@ -70,6 +74,8 @@ impl Settings {
             backoff_max: Duration::from_mins(1),
             max_attempts: 0,
             attempt_timeout: None,
+            delay: Duration::ZERO,
+            is_paused: false,
             owner,
         }
     }
@@ -97,6 +103,8 @@ impl Settings {
             backoff_max: max.unwrap_or(self.backoff_max.max(min.unwrap_or_default())),
             max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
             attempt_timeout: attempt_timeout.filter(|timeout| !timeout.is_zero()),
+            delay: duration(given.delay_milliseconds).unwrap_or(self.delay),
+            is_paused: self.is_paused,
             owner: given.owner.as_ref().unwrap_or(&self.owner).clone(),
         };
         require(
@@ -107,6 +115,7 @@ impl Settings {
             settings.attempt_timeout <= Some(ATTEMPT_TIMEOUT_MAX),
             "attempt_timeout is at most 24 hours, or 0 for no limit",
         )?;
+        require(settings.delay <= DELAY_MAX, "delay is at most 400 days")?;
         let min = settings.backoff_min;
         let max = settings.backoff_max;
         require(
@@ -136,6 +145,23 @@ impl Settings {
             max_attempts: Some(self.max_attempts),
             owner: Some(self.owner.clone()),
             attempt_timeout_milliseconds: Some(self.attempt_timeout.map_or(0, milliseconds)),
+            delay_milliseconds: Some(milliseconds(self.delay)),
+        }
+    }
+
+    /// Whether the consumer gives no new leases.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// The name of something that is set here and needs feature level 5, because version 0.3.0 does not know it.
+    pub fn feature_of_level_5(&self) -> Option<&'static str> {
+        if self.attempt_timeout.is_some() {
+            Some("attempt_timeout")
+        } else if !self.delay.is_zero() {
+            Some("delay")
+        } else {
+            self.is_paused.then_some("pause")
         }
     }
 

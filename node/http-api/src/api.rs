@@ -55,6 +55,7 @@ PUT  /v1/consumers/NAME         create a consumer, such as {\"start\": \"first\"
 POST /v1/consumers/NAME/pull    lease its next operations; ?leases=N&max=N&wait=20s, and the header Raftlog-Worker: NAME
 POST /v1/consumers/NAME/ack     end leases: {\"acks\": [{\"token\": TOKEN}]}
 GET  /v1/consumers/NAME/queues  list its open queues; POST to retry, drop or reset instead of queues changes them
+POST /v1/consumers/NAME/pause   give no new leases until resume; redeliver repeats one subject
 GET  /v1/consumers              list the consumers
 ";
 

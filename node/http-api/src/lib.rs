@@ -32,7 +32,7 @@ mod submit;
 
 pub use api::Api;
 pub use backend::{Backend, Client, Replicator};
-pub use consumers::{ConsumerJson, QueueJson};
+pub use consumers::{ConsumerJson, QueueJson, SubjectProgressJson};
 pub use json::GivenTime;
 pub use layer::{ApiLayer, Dispatch};
 pub use metrics::Metrics;

@@ -3566,6 +3566,10 @@ pub struct ConsumerSettings {
     /// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
     #[prost(uint64, optional, tag = "9")]
     pub attempt_timeout_milliseconds: ::core::option::Option<u64>,
+    /// No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
+    /// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
+    #[prost(uint64, optional, tag = "10")]
+    pub delay_milliseconds: ::core::option::Option<u64>,
 }
 /// Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
 /// any: all operations whose subject does not begin with $.
@@ -3612,16 +3616,43 @@ pub struct Consumer {
     /// Absent in the answers of version 0.3.0.
     #[prost(message, optional, tag = "4")]
     pub causes: ::core::option::Option<ConsumerCauses>,
+    /// Only in the answer to a ListConsumersRequest with a subject.
+    #[prost(message, optional, tag = "5")]
+    pub queue: ::core::option::Option<SubjectProgress>,
+}
+/// How far a consumer is with one subject.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubjectProgress {
+    #[prost(enumeration = "SubjectState", tag = "1")]
+    pub state: i32,
+    /// The first operation of the subject that is not done, or 0 if all are.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The failed attempts of that operation, and the error of the last.
+    #[prost(uint32, tag = "3")]
+    pub attempts: u32,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    /// The worker that has the lease, or whose attempt has failed last. Empty if it has no name, or if the leader has changed since.
+    #[prost(string, tag = "5")]
+    pub worker: ::prost::alloc::string::String,
+    /// If the state is SCHEDULED: when the operation is due, as Unix time in microseconds.
+    #[prost(uint64, tag = "6")]
+    pub due_time_micros: u64,
+    /// No member keeps the operations from the index on, so it is unknown whether the subject has any there.
+    #[prost(bool, tag = "7")]
+    pub out_of_range: bool,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ConsumerStatus {
     /// Operations up to this index are done, except those that are left in open queues.
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// Number of operations that are not done. Absent until they are counted.
+    /// Number of operations that are due and not done. Absent until they are counted.
     #[prost(uint64, optional, tag = "2")]
     pub pending: ::core::option::Option<u64>,
     /// The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
+    /// With a delay, it is the time at which the operation became due.
     #[prost(uint64, tag = "3")]
     pub oldest_pending_index: u64,
     #[prost(uint64, tag = "4")]
@@ -3645,8 +3676,8 @@ pub struct ConsumerStatus {
     /// How long this leader has served the consumer. It knows of no earlier pulls.
     #[prost(uint64, tag = "12")]
     pub served_milliseconds: u64,
-    /// How near the oldest pending operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be dropped at any
-    /// time, or is gone. 0 with --retain-all, and if nothing is pending.
+    /// How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
+    /// dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
     #[prost(double, tag = "13")]
     pub retention_used: f64,
     /// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
@@ -3654,6 +3685,7 @@ pub struct ConsumerStatus {
     #[prost(uint64, tag = "14")]
     pub next_kept_index: u64,
     /// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+    /// 0 while the consumer is paused.
     #[prost(uint64, optional, tag = "15")]
     pub pending_unparked: ::core::option::Option<u64>,
     /// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
@@ -3662,6 +3694,19 @@ pub struct ConsumerStatus {
     /// Number of ready queues that none of the present workers has in its filter.
     #[prost(uint32, tag = "17")]
     pub unserved_queues: u32,
+    /// Number of operations that wait for the delay. Absent until they are counted.
+    #[prost(uint64, optional, tag = "18")]
+    pub scheduled: ::core::option::Option<u64>,
+    /// The first of them, and when it is due. Both are 0 if there is none, and may be 0 while operations are pending.
+    #[prost(uint64, tag = "19")]
+    pub next_scheduled_index: u64,
+    #[prost(uint64, tag = "20")]
+    pub next_due_time_micros: u64,
+    #[prost(bool, tag = "21")]
+    pub paused: bool,
+    /// The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone.
+    #[prost(uint64, optional, tag = "22")]
+    pub requested_delay_milliseconds: ::core::option::Option<u64>,
 }
 /// Why the work of a consumer may not get done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3687,6 +3732,8 @@ pub struct DeclareConsumerRequest {
     /// The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
     /// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
     /// the filter are given up.
+    ///
+    /// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
     #[prost(bool, tag = "3")]
     pub update: bool,
     /// The name of the worker that declares, as in its pulls.
@@ -3710,8 +3757,12 @@ pub struct GetConsumerResponse {
     #[prost(message, optional, tag = "1")]
     pub consumer: ::core::option::Option<Consumer>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListConsumersRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListConsumersRequest {
+    /// Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues.
+    #[prost(string, optional, tag = "1")]
+    pub subject: ::core::option::Option<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListConsumersResponse {
     #[prost(message, repeated, tag = "1")]
@@ -3752,6 +3803,9 @@ pub struct PullRequest {
     pub number: u64,
     #[prost(uint64, tag = "9")]
     pub last_answered: u64,
+    /// The delay that the worker has declared, if any. It tells a new leader whether an update may shorten the consumer's delay.
+    #[prost(uint64, optional, tag = "10")]
+    pub delay_milliseconds: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullResponse {
@@ -3893,10 +3947,13 @@ pub struct DropOperationsRequest {
     #[prost(bool, tag = "3")]
     pub force: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropOperationsResponse {
     #[prost(uint32, tag = "1")]
     pub queues: u32,
+    /// The indexes of the request that have had an effect. Version 0.3.0 leaves them out.
+    #[prost(uint64, repeated, tag = "2")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResetConsumerRequest {
@@ -3909,6 +3966,43 @@ pub struct ResetConsumerRequest {
 pub struct ResetConsumerResponse {
     #[prost(message, optional, tag = "1")]
     pub consumer: ::core::option::Option<Consumer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseConsumerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PauseConsumerResponse {
+    #[prost(message, optional, tag = "1")]
+    pub consumer: ::core::option::Option<Consumer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeConsumerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResumeConsumerResponse {
+    #[prost(message, optional, tag = "1")]
+    pub consumer: ::core::option::Option<Consumer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedeliverRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// An empty subject is the queue of the operations without one.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The operations of the subject from this index on come again. At least 1, and at most the position.
+    #[prost(uint64, tag = "3")]
+    pub from_index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedeliverResponse {
+    /// 1, or 0 if the queue had all these operations still to deliver.
+    #[prost(uint32, tag = "1")]
+    pub queues: u32,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3937,6 +4031,54 @@ impl ConsumerOrder {
             "CONSUMER_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
             "CONSUMER_ORDER_SUBJECT" => Some(Self::Subject),
             "CONSUMER_ORDER_LOG" => Some(Self::Log),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SubjectState {
+    Unspecified = 0,
+    /// These four mean the same as in QueueState.
+    Ready = 1,
+    Leased = 2,
+    Waiting = 3,
+    Parked = 4,
+    /// The consumer has nothing left to do for the subject. Operations before its start count as done.
+    Done = 5,
+    /// The operation waits for the consumer's delay.
+    Scheduled = 6,
+    /// The position has not reached the operation. With CONSUMER_ORDER_LOG, also: operations of other subjects come first.
+    Behind = 7,
+}
+impl SubjectState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SUBJECT_STATE_UNSPECIFIED",
+            Self::Ready => "SUBJECT_STATE_READY",
+            Self::Leased => "SUBJECT_STATE_LEASED",
+            Self::Waiting => "SUBJECT_STATE_WAITING",
+            Self::Parked => "SUBJECT_STATE_PARKED",
+            Self::Done => "SUBJECT_STATE_DONE",
+            Self::Scheduled => "SUBJECT_STATE_SCHEDULED",
+            Self::Behind => "SUBJECT_STATE_BEHIND",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SUBJECT_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "SUBJECT_STATE_READY" => Some(Self::Ready),
+            "SUBJECT_STATE_LEASED" => Some(Self::Leased),
+            "SUBJECT_STATE_WAITING" => Some(Self::Waiting),
+            "SUBJECT_STATE_PARKED" => Some(Self::Parked),
+            "SUBJECT_STATE_DONE" => Some(Self::Done),
+            "SUBJECT_STATE_SCHEDULED" => Some(Self::Scheduled),
+            "SUBJECT_STATE_BEHIND" => Some(Self::Behind),
             _ => None,
         }
     }
@@ -4065,7 +4207,7 @@ pub mod consumers_client {
     /// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
     ///
     /// Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    /// once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    /// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     #[derive(Debug, Clone)]
     pub struct ConsumersClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4392,6 +4534,81 @@ pub mod consumers_client {
                 .insert(GrpcMethod::new("raftlog.v1.Consumers", "ResetConsumer"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        pub async fn pause_consumer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PauseConsumerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PauseConsumerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Consumers/PauseConsumer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Consumers", "PauseConsumer"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn resume_consumer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeConsumerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeConsumerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Consumers/ResumeConsumer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Consumers", "ResumeConsumer"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+        /// position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+        pub async fn redeliver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RedeliverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RedeliverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Consumers/Redeliver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Consumers", "Redeliver"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4485,12 +4702,36 @@ pub mod consumers_server {
             tonic::Response<super::ResetConsumerResponse>,
             tonic::Status,
         >;
+        /// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        async fn pause_consumer(
+            &self,
+            request: tonic::Request<super::PauseConsumerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PauseConsumerResponse>,
+            tonic::Status,
+        >;
+        async fn resume_consumer(
+            &self,
+            request: tonic::Request<super::ResumeConsumerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeConsumerResponse>,
+            tonic::Status,
+        >;
+        /// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+        /// position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+        async fn redeliver(
+            &self,
+            request: tonic::Request<super::RedeliverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RedeliverResponse>,
+            tonic::Status,
+        >;
     }
     /// Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
     /// feature level 4, and fail with FEATURE_UNAVAILABLE below it.
     ///
     /// Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    /// once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    /// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     #[derive(Debug)]
     pub struct ConsumersServer<T> {
         inner: Arc<T>,
@@ -5000,6 +5241,141 @@ pub mod consumers_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResetConsumerSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Consumers/PauseConsumer" => {
+                    #[allow(non_camel_case_types)]
+                    struct PauseConsumerSvc<T: Consumers>(pub Arc<T>);
+                    impl<
+                        T: Consumers,
+                    > tonic::server::UnaryService<super::PauseConsumerRequest>
+                    for PauseConsumerSvc<T> {
+                        type Response = super::PauseConsumerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PauseConsumerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Consumers>::pause_consumer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PauseConsumerSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Consumers/ResumeConsumer" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeConsumerSvc<T: Consumers>(pub Arc<T>);
+                    impl<
+                        T: Consumers,
+                    > tonic::server::UnaryService<super::ResumeConsumerRequest>
+                    for ResumeConsumerSvc<T> {
+                        type Response = super::ResumeConsumerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeConsumerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Consumers>::resume_consumer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeConsumerSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Consumers/Redeliver" => {
+                    #[allow(non_camel_case_types)]
+                    struct RedeliverSvc<T: Consumers>(pub Arc<T>);
+                    impl<
+                        T: Consumers,
+                    > tonic::server::UnaryService<super::RedeliverRequest>
+                    for RedeliverSvc<T> {
+                        type Response = super::RedeliverResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RedeliverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Consumers>::redeliver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RedeliverSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5690,7 +6066,10 @@ pub struct ConsumerCall {
     /// The leader's commit index when the call arrived. The answer takes the operations up to it into account.
     #[prost(uint64, tag = "3")]
     pub commit_index: u64,
-    #[prost(oneof = "consumer_call::Request", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(
+        oneof = "consumer_call::Request",
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+    )]
     pub request: ::core::option::Option<consumer_call::Request>,
 }
 /// Nested message and enum types in `ConsumerCall`.
@@ -5717,6 +6096,12 @@ pub mod consumer_call {
         Drop(super::DropOperationsRequest),
         #[prost(message, tag = "13")]
         Reset(super::ResetConsumerRequest),
+        #[prost(message, tag = "14")]
+        Pause(super::PauseConsumerRequest),
+        #[prost(message, tag = "15")]
+        Resume(super::ResumeConsumerRequest),
+        #[prost(message, tag = "16")]
+        Redeliver(super::RedeliverRequest),
     }
 }
 /// What the access rules of the node allow a client. The replicator compares it with the owner and the filter of the consumer.
@@ -5750,7 +6135,7 @@ pub struct ConsumerCaller {
 pub struct ConsumerAnswer {
     #[prost(
         oneof = "consumer_answer::Response",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub response: ::core::option::Option<consumer_answer::Response>,
 }
@@ -5778,6 +6163,12 @@ pub mod consumer_answer {
         Drop(super::DropOperationsResponse),
         #[prost(message, tag = "13")]
         Reset(super::ResetConsumerResponse),
+        #[prost(message, tag = "14")]
+        Pause(super::PauseConsumerResponse),
+        #[prost(message, tag = "15")]
+        Resume(super::ResumeConsumerResponse),
+        #[prost(message, tag = "16")]
+        Redeliver(super::RedeliverResponse),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -71,6 +71,74 @@ func (ConsumerOrder) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{0}
 }
 
+type SubjectState int32
+
+const (
+	SubjectState_SUBJECT_STATE_UNSPECIFIED SubjectState = 0
+	// These four mean the same as in QueueState.
+	SubjectState_SUBJECT_STATE_READY   SubjectState = 1
+	SubjectState_SUBJECT_STATE_LEASED  SubjectState = 2
+	SubjectState_SUBJECT_STATE_WAITING SubjectState = 3
+	SubjectState_SUBJECT_STATE_PARKED  SubjectState = 4
+	// The consumer has nothing left to do for the subject. Operations before its start count as done.
+	SubjectState_SUBJECT_STATE_DONE SubjectState = 5
+	// The operation waits for the consumer's delay.
+	SubjectState_SUBJECT_STATE_SCHEDULED SubjectState = 6
+	// The position has not reached the operation. With CONSUMER_ORDER_LOG, also: operations of other subjects come first.
+	SubjectState_SUBJECT_STATE_BEHIND SubjectState = 7
+)
+
+// Enum value maps for SubjectState.
+var (
+	SubjectState_name = map[int32]string{
+		0: "SUBJECT_STATE_UNSPECIFIED",
+		1: "SUBJECT_STATE_READY",
+		2: "SUBJECT_STATE_LEASED",
+		3: "SUBJECT_STATE_WAITING",
+		4: "SUBJECT_STATE_PARKED",
+		5: "SUBJECT_STATE_DONE",
+		6: "SUBJECT_STATE_SCHEDULED",
+		7: "SUBJECT_STATE_BEHIND",
+	}
+	SubjectState_value = map[string]int32{
+		"SUBJECT_STATE_UNSPECIFIED": 0,
+		"SUBJECT_STATE_READY":       1,
+		"SUBJECT_STATE_LEASED":      2,
+		"SUBJECT_STATE_WAITING":     3,
+		"SUBJECT_STATE_PARKED":      4,
+		"SUBJECT_STATE_DONE":        5,
+		"SUBJECT_STATE_SCHEDULED":   6,
+		"SUBJECT_STATE_BEHIND":      7,
+	}
+)
+
+func (x SubjectState) Enum() *SubjectState {
+	p := new(SubjectState)
+	*p = x
+	return p
+}
+
+func (x SubjectState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SubjectState) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_consumers_proto_enumTypes[1].Descriptor()
+}
+
+func (SubjectState) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_consumers_proto_enumTypes[1]
+}
+
+func (x SubjectState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SubjectState.Descriptor instead.
+func (SubjectState) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{1}
+}
+
 type ConsumerStall int32
 
 const (
@@ -107,11 +175,11 @@ func (x ConsumerStall) String() string {
 }
 
 func (ConsumerStall) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[1].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[2].Descriptor()
 }
 
 func (ConsumerStall) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[1]
+	return &file_raftlog_v1_consumers_proto_enumTypes[2]
 }
 
 func (x ConsumerStall) Number() protoreflect.EnumNumber {
@@ -120,7 +188,7 @@ func (x ConsumerStall) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConsumerStall.Descriptor instead.
 func (ConsumerStall) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
 }
 
 type LeaseAction int32
@@ -167,11 +235,11 @@ func (x LeaseAction) String() string {
 }
 
 func (LeaseAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[2].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[3].Descriptor()
 }
 
 func (LeaseAction) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[2]
+	return &file_raftlog_v1_consumers_proto_enumTypes[3]
 }
 
 func (x LeaseAction) Number() protoreflect.EnumNumber {
@@ -180,7 +248,7 @@ func (x LeaseAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseAction.Descriptor instead.
 func (LeaseAction) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
 }
 
 type QueueState int32
@@ -223,11 +291,11 @@ func (x QueueState) String() string {
 }
 
 func (QueueState) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_consumers_proto_enumTypes[3].Descriptor()
+	return file_raftlog_v1_consumers_proto_enumTypes[4].Descriptor()
 }
 
 func (QueueState) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_consumers_proto_enumTypes[3]
+	return &file_raftlog_v1_consumers_proto_enumTypes[4]
 }
 
 func (x QueueState) Number() protoreflect.EnumNumber {
@@ -236,7 +304,7 @@ func (x QueueState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueState.Descriptor instead.
 func (QueueState) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
 }
 
 // In a declaration, a field that is absent keeps its value, or gets its default. In an answer, all fields are present.
@@ -260,8 +328,11 @@ type ConsumerSettings struct {
 	// A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
 	// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
 	AttemptTimeoutMilliseconds *uint64 `protobuf:"varint,9,opt,name=attempt_timeout_milliseconds,json=attemptTimeoutMilliseconds,proto3,oneof" json:"attempt_timeout_milliseconds,omitempty"`
-	unknownFields              protoimpl.UnknownFields
-	sizeCache                  protoimpl.SizeCache
+	// No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
+	// ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
+	DelayMilliseconds *uint64 `protobuf:"varint,10,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ConsumerSettings) Reset() {
@@ -353,6 +424,13 @@ func (x *ConsumerSettings) GetOwner() string {
 func (x *ConsumerSettings) GetAttemptTimeoutMilliseconds() uint64 {
 	if x != nil && x.AttemptTimeoutMilliseconds != nil {
 		return *x.AttemptTimeoutMilliseconds
+	}
+	return 0
+}
+
+func (x *ConsumerSettings) GetDelayMilliseconds() uint64 {
+	if x != nil && x.DelayMilliseconds != nil {
+		return *x.DelayMilliseconds
 	}
 	return 0
 }
@@ -537,7 +615,9 @@ type Consumer struct {
 	Settings *ConsumerSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	Status   *ConsumerStatus   `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
 	// Absent in the answers of version 0.3.0.
-	Causes        *ConsumerCauses `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
+	Causes *ConsumerCauses `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
+	// Only in the answer to a ListConsumersRequest with a subject.
+	Queue         *SubjectProgress `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -600,13 +680,119 @@ func (x *Consumer) GetCauses() *ConsumerCauses {
 	return nil
 }
 
+func (x *Consumer) GetQueue() *SubjectProgress {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+// How far a consumer is with one subject.
+type SubjectProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State SubjectState           `protobuf:"varint,1,opt,name=state,proto3,enum=raftlog.v1.SubjectState" json:"state,omitempty"`
+	// The first operation of the subject that is not done, or 0 if all are.
+	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// The failed attempts of that operation, and the error of the last.
+	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Error    string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// The worker that has the lease, or whose attempt has failed last. Empty if it has no name, or if the leader has changed since.
+	Worker string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
+	// If the state is SCHEDULED: when the operation is due, as Unix time in microseconds.
+	DueTimeMicros uint64 `protobuf:"varint,6,opt,name=due_time_micros,json=dueTimeMicros,proto3" json:"due_time_micros,omitempty"`
+	// No member keeps the operations from the index on, so it is unknown whether the subject has any there.
+	OutOfRange    bool `protobuf:"varint,7,opt,name=out_of_range,json=outOfRange,proto3" json:"out_of_range,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SubjectProgress) Reset() {
+	*x = SubjectProgress{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubjectProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubjectProgress) ProtoMessage() {}
+
+func (x *SubjectProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubjectProgress.ProtoReflect.Descriptor instead.
+func (*SubjectProgress) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SubjectProgress) GetState() SubjectState {
+	if x != nil {
+		return x.State
+	}
+	return SubjectState_SUBJECT_STATE_UNSPECIFIED
+}
+
+func (x *SubjectProgress) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *SubjectProgress) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *SubjectProgress) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *SubjectProgress) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *SubjectProgress) GetDueTimeMicros() uint64 {
+	if x != nil {
+		return x.DueTimeMicros
+	}
+	return 0
+}
+
+func (x *SubjectProgress) GetOutOfRange() bool {
+	if x != nil {
+		return x.OutOfRange
+	}
+	return false
+}
+
 type ConsumerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Operations up to this index are done, except those that are left in open queues.
 	Position uint64 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`
-	// Number of operations that are not done. Absent until they are counted.
+	// Number of operations that are due and not done. Absent until they are counted.
 	Pending *uint64 `protobuf:"varint,2,opt,name=pending,proto3,oneof" json:"pending,omitempty"`
 	// The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
+	// With a delay, it is the time at which the operation became due.
 	OldestPendingIndex      uint64 `protobuf:"varint,3,opt,name=oldest_pending_index,json=oldestPendingIndex,proto3" json:"oldest_pending_index,omitempty"`
 	OldestPendingTimeMicros uint64 `protobuf:"varint,4,opt,name=oldest_pending_time_micros,json=oldestPendingTimeMicros,proto3" json:"oldest_pending_time_micros,omitempty"`
 	// Numbers of open queues in each state.
@@ -620,25 +806,34 @@ type ConsumerStatus struct {
 	Stalled            ConsumerStall `protobuf:"varint,11,opt,name=stalled,proto3,enum=raftlog.v1.ConsumerStall" json:"stalled,omitempty"`
 	// How long this leader has served the consumer. It knows of no earlier pulls.
 	ServedMilliseconds uint64 `protobuf:"varint,12,opt,name=served_milliseconds,json=servedMilliseconds,proto3" json:"served_milliseconds,omitempty"`
-	// How near the oldest pending operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be dropped at any
-	// time, or is gone. 0 with --retain-all, and if nothing is pending.
+	// How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
+	// dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
 	RetentionUsed float64 `protobuf:"fixed64,13,opt,name=retention_used,json=retentionUsed,proto3" json:"retention_used,omitempty"`
 	// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
 	// Otherwise 0, and from version 0.3.0.
 	NextKeptIndex uint64 `protobuf:"varint,14,opt,name=next_kept_index,json=nextKeptIndex,proto3" json:"next_kept_index,omitempty"`
 	// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+	// 0 while the consumer is paused.
 	PendingUnparked *uint64 `protobuf:"varint,15,opt,name=pending_unparked,json=pendingUnparked,proto3,oneof" json:"pending_unparked,omitempty"`
 	// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
 	Failing uint32 `protobuf:"varint,16,opt,name=failing,proto3" json:"failing,omitempty"`
 	// Number of ready queues that none of the present workers has in its filter.
 	UnservedQueues uint32 `protobuf:"varint,17,opt,name=unserved_queues,json=unservedQueues,proto3" json:"unserved_queues,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Number of operations that wait for the delay. Absent until they are counted.
+	Scheduled *uint64 `protobuf:"varint,18,opt,name=scheduled,proto3,oneof" json:"scheduled,omitempty"`
+	// The first of them, and when it is due. Both are 0 if there is none, and may be 0 while operations are pending.
+	NextScheduledIndex uint64 `protobuf:"varint,19,opt,name=next_scheduled_index,json=nextScheduledIndex,proto3" json:"next_scheduled_index,omitempty"`
+	NextDueTimeMicros  uint64 `protobuf:"varint,20,opt,name=next_due_time_micros,json=nextDueTimeMicros,proto3" json:"next_due_time_micros,omitempty"`
+	Paused             bool   `protobuf:"varint,21,opt,name=paused,proto3" json:"paused,omitempty"`
+	// The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone.
+	RequestedDelayMilliseconds *uint64 `protobuf:"varint,22,opt,name=requested_delay_milliseconds,json=requestedDelayMilliseconds,proto3,oneof" json:"requested_delay_milliseconds,omitempty"`
+	unknownFields              protoimpl.UnknownFields
+	sizeCache                  protoimpl.SizeCache
 }
 
 func (x *ConsumerStatus) Reset() {
 	*x = ConsumerStatus{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +845,7 @@ func (x *ConsumerStatus) String() string {
 func (*ConsumerStatus) ProtoMessage() {}
 
 func (x *ConsumerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[4]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +858,7 @@ func (x *ConsumerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerStatus.ProtoReflect.Descriptor instead.
 func (*ConsumerStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ConsumerStatus) GetPosition() uint64 {
@@ -785,6 +980,41 @@ func (x *ConsumerStatus) GetUnservedQueues() uint32 {
 	return 0
 }
 
+func (x *ConsumerStatus) GetScheduled() uint64 {
+	if x != nil && x.Scheduled != nil {
+		return *x.Scheduled
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetNextScheduledIndex() uint64 {
+	if x != nil {
+		return x.NextScheduledIndex
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetNextDueTimeMicros() uint64 {
+	if x != nil {
+		return x.NextDueTimeMicros
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *ConsumerStatus) GetRequestedDelayMilliseconds() uint64 {
+	if x != nil && x.RequestedDelayMilliseconds != nil {
+		return *x.RequestedDelayMilliseconds
+	}
+	return 0
+}
+
 // Why the work of a consumer may not get done.
 type ConsumerCauses struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -800,7 +1030,7 @@ type ConsumerCauses struct {
 
 func (x *ConsumerCauses) Reset() {
 	*x = ConsumerCauses{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +1042,7 @@ func (x *ConsumerCauses) String() string {
 func (*ConsumerCauses) ProtoMessage() {}
 
 func (x *ConsumerCauses) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +1055,7 @@ func (x *ConsumerCauses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCauses.ProtoReflect.Descriptor instead.
 func (*ConsumerCauses) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConsumerCauses) GetOldestFailing() *Queue {
@@ -858,6 +1088,8 @@ type DeclareConsumerRequest struct {
 	// The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
 	// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
 	// the filter are given up.
+	//
+	// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
 	Update bool `protobuf:"varint,3,opt,name=update,proto3" json:"update,omitempty"`
 	// The name of the worker that declares, as in its pulls.
 	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -867,7 +1099,7 @@ type DeclareConsumerRequest struct {
 
 func (x *DeclareConsumerRequest) Reset() {
 	*x = DeclareConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +1111,7 @@ func (x *DeclareConsumerRequest) String() string {
 func (*DeclareConsumerRequest) ProtoMessage() {}
 
 func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +1124,7 @@ func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeclareConsumerRequest) GetName() string {
@@ -933,7 +1165,7 @@ type DeclareConsumerResponse struct {
 
 func (x *DeclareConsumerResponse) Reset() {
 	*x = DeclareConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1177,7 @@ func (x *DeclareConsumerResponse) String() string {
 func (*DeclareConsumerResponse) ProtoMessage() {}
 
 func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1190,7 @@ func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeclareConsumerResponse) GetConsumer() *Consumer {
@@ -984,7 +1216,7 @@ type GetConsumerRequest struct {
 
 func (x *GetConsumerRequest) Reset() {
 	*x = GetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1228,7 @@ func (x *GetConsumerRequest) String() string {
 func (*GetConsumerRequest) ProtoMessage() {}
 
 func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1241,7 @@ func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetConsumerRequest) GetName() string {
@@ -1028,7 +1260,7 @@ type GetConsumerResponse struct {
 
 func (x *GetConsumerResponse) Reset() {
 	*x = GetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1040,7 +1272,7 @@ func (x *GetConsumerResponse) String() string {
 func (*GetConsumerResponse) ProtoMessage() {}
 
 func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1053,7 +1285,7 @@ func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*GetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetConsumerResponse) GetConsumer() *Consumer {
@@ -1064,14 +1296,16 @@ func (x *GetConsumerResponse) GetConsumer() *Consumer {
 }
 
 type ListConsumersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues.
+	Subject       *string `protobuf:"bytes,1,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1083,7 +1317,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1096,7 +1330,14 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListConsumersRequest) GetSubject() string {
+	if x != nil && x.Subject != nil {
+		return *x.Subject
+	}
+	return ""
 }
 
 type ListConsumersResponse struct {
@@ -1108,7 +1349,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1361,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1374,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -1152,7 +1393,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1405,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1418,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteConsumerRequest) GetName() string {
@@ -1195,7 +1436,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1448,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1461,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
 }
 
 type PullRequest struct {
@@ -1240,15 +1481,17 @@ type PullRequest struct {
 	Filter *ConsumerFilter `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
 	// A named worker that has one pull at a time may number its pulls from 1, with a new number for each repeat. last_answered is the
 	// number of the last pull whose answer it has taken. The leases of the pulls in between never arrived, and are released at once.
-	Number        uint64 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
-	LastAnswered  uint64 `protobuf:"varint,9,opt,name=last_answered,json=lastAnswered,proto3" json:"last_answered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Number       uint64 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
+	LastAnswered uint64 `protobuf:"varint,9,opt,name=last_answered,json=lastAnswered,proto3" json:"last_answered,omitempty"`
+	// The delay that the worker has declared, if any. It tells a new leader whether an update may shorten the consumer's delay.
+	DelayMilliseconds *uint64 `protobuf:"varint,10,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1503,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1516,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PullRequest) GetName() string {
@@ -1339,6 +1582,13 @@ func (x *PullRequest) GetLastAnswered() uint64 {
 	return 0
 }
 
+func (x *PullRequest) GetDelayMilliseconds() uint64 {
+	if x != nil && x.DelayMilliseconds != nil {
+		return *x.DelayMilliseconds
+	}
+	return 0
+}
+
 type PullResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Leases []*Lease               `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
@@ -1350,7 +1600,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1612,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1625,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PullResponse) GetLeases() []*Lease {
@@ -1407,7 +1657,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1669,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1682,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Lease) GetToken() string {
@@ -1474,7 +1724,7 @@ type AcknowledgeRequest struct {
 
 func (x *AcknowledgeRequest) Reset() {
 	*x = AcknowledgeRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1486,7 +1736,7 @@ func (x *AcknowledgeRequest) String() string {
 func (*AcknowledgeRequest) ProtoMessage() {}
 
 func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1499,7 +1749,7 @@ func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AcknowledgeRequest) GetName() string {
@@ -1533,7 +1783,7 @@ type Acknowledgement struct {
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1795,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1808,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Acknowledgement) GetToken() string {
@@ -1607,7 +1857,7 @@ type AcknowledgeResponse struct {
 
 func (x *AcknowledgeResponse) Reset() {
 	*x = AcknowledgeResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1869,7 @@ func (x *AcknowledgeResponse) String() string {
 func (*AcknowledgeResponse) ProtoMessage() {}
 
 func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1882,7 @@ func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AcknowledgeResponse) GetLost() []string {
@@ -1659,7 +1909,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1921,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1934,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListQueuesRequest) GetName() string {
@@ -1733,7 +1983,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1995,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +2008,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -1800,7 +2050,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +2062,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +2075,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Queue) GetSubject() string {
@@ -1913,7 +2163,7 @@ type RetryQueuesRequest struct {
 
 func (x *RetryQueuesRequest) Reset() {
 	*x = RetryQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2175,7 @@ func (x *RetryQueuesRequest) String() string {
 func (*RetryQueuesRequest) ProtoMessage() {}
 
 func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2188,7 @@ func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesRequest.ProtoReflect.Descriptor instead.
 func (*RetryQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RetryQueuesRequest) GetName() string {
@@ -1979,7 +2229,7 @@ type RetryQueuesResponse struct {
 
 func (x *RetryQueuesResponse) Reset() {
 	*x = RetryQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2241,7 @@ func (x *RetryQueuesResponse) String() string {
 func (*RetryQueuesResponse) ProtoMessage() {}
 
 func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2254,7 @@ func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesResponse.ProtoReflect.Descriptor instead.
 func (*RetryQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetryQueuesResponse) GetQueues() uint32 {
@@ -2027,7 +2277,7 @@ type DropOperationsRequest struct {
 
 func (x *DropOperationsRequest) Reset() {
 	*x = DropOperationsRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2289,7 @@ func (x *DropOperationsRequest) String() string {
 func (*DropOperationsRequest) ProtoMessage() {}
 
 func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2302,7 @@ func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsRequest.ProtoReflect.Descriptor instead.
 func (*DropOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DropOperationsRequest) GetName() string {
@@ -2077,15 +2327,17 @@ func (x *DropOperationsRequest) GetForce() bool {
 }
 
 type DropOperationsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Queues        uint32                 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Queues uint32                 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
+	// The indexes of the request that have had an effect. Version 0.3.0 leaves them out.
+	Indexes       []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DropOperationsResponse) Reset() {
 	*x = DropOperationsResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2349,7 @@ func (x *DropOperationsResponse) String() string {
 func (*DropOperationsResponse) ProtoMessage() {}
 
 func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2362,7 @@ func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsResponse.ProtoReflect.Descriptor instead.
 func (*DropOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DropOperationsResponse) GetQueues() uint32 {
@@ -2118,6 +2370,13 @@ func (x *DropOperationsResponse) GetQueues() uint32 {
 		return x.Queues
 	}
 	return 0
+}
+
+func (x *DropOperationsResponse) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
 }
 
 type ResetConsumerRequest struct {
@@ -2130,7 +2389,7 @@ type ResetConsumerRequest struct {
 
 func (x *ResetConsumerRequest) Reset() {
 	*x = ResetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2401,7 @@ func (x *ResetConsumerRequest) String() string {
 func (*ResetConsumerRequest) ProtoMessage() {}
 
 func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2414,7 @@ func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ResetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResetConsumerRequest) GetName() string {
@@ -2181,7 +2440,7 @@ type ResetConsumerResponse struct {
 
 func (x *ResetConsumerResponse) Reset() {
 	*x = ResetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2452,7 @@ func (x *ResetConsumerResponse) String() string {
 func (*ResetConsumerResponse) ProtoMessage() {}
 
 func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2465,7 @@ func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*ResetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ResetConsumerResponse) GetConsumer() *Consumer {
@@ -2216,12 +2475,295 @@ func (x *ResetConsumerResponse) GetConsumer() *Consumer {
 	return nil
 }
 
+type PauseConsumerRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseConsumerRequest) Reset() {
+	*x = PauseConsumerRequest{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseConsumerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseConsumerRequest) ProtoMessage() {}
+
+func (x *PauseConsumerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PauseConsumerRequest.ProtoReflect.Descriptor instead.
+func (*PauseConsumerRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *PauseConsumerRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type PauseConsumerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Consumer      *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseConsumerResponse) Reset() {
+	*x = PauseConsumerResponse{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseConsumerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseConsumerResponse) ProtoMessage() {}
+
+func (x *PauseConsumerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PauseConsumerResponse.ProtoReflect.Descriptor instead.
+func (*PauseConsumerResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *PauseConsumerResponse) GetConsumer() *Consumer {
+	if x != nil {
+		return x.Consumer
+	}
+	return nil
+}
+
+type ResumeConsumerRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeConsumerRequest) Reset() {
+	*x = ResumeConsumerRequest{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeConsumerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeConsumerRequest) ProtoMessage() {}
+
+func (x *ResumeConsumerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeConsumerRequest.ProtoReflect.Descriptor instead.
+func (*ResumeConsumerRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ResumeConsumerRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResumeConsumerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Consumer      *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeConsumerResponse) Reset() {
+	*x = ResumeConsumerResponse{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeConsumerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeConsumerResponse) ProtoMessage() {}
+
+func (x *ResumeConsumerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeConsumerResponse.ProtoReflect.Descriptor instead.
+func (*ResumeConsumerResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *ResumeConsumerResponse) GetConsumer() *Consumer {
+	if x != nil {
+		return x.Consumer
+	}
+	return nil
+}
+
+type RedeliverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// An empty subject is the queue of the operations without one.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The operations of the subject from this index on come again. At least 1, and at most the position.
+	FromIndex     uint64 `protobuf:"varint,3,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedeliverRequest) Reset() {
+	*x = RedeliverRequest{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedeliverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedeliverRequest) ProtoMessage() {}
+
+func (x *RedeliverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedeliverRequest.ProtoReflect.Descriptor instead.
+func (*RedeliverRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *RedeliverRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RedeliverRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *RedeliverRequest) GetFromIndex() uint64 {
+	if x != nil {
+		return x.FromIndex
+	}
+	return 0
+}
+
+type RedeliverResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1, or 0 if the queue had all these operations still to deliver.
+	Queues        uint32 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedeliverResponse) Reset() {
+	*x = RedeliverResponse{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedeliverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedeliverResponse) ProtoMessage() {}
+
+func (x *RedeliverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedeliverResponse.ProtoReflect.Descriptor instead.
+func (*RedeliverResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *RedeliverResponse) GetQueues() uint32 {
+	if x != nil {
+		return x.Queues
+	}
+	return 0
+}
+
 var File_raftlog_v1_consumers_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftlog/v1/consumers.proto\x12\n" +
-	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\x88\x05\n" +
+	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xd3\x05\n" +
 	"\x10ConsumerSettings\x122\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12/\n" +
 	"\x05order\x18\x02 \x01(\x0e2\x19.raftlog.v1.ConsumerOrderR\x05order\x12/\n" +
@@ -2231,13 +2773,16 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x18backoff_max_milliseconds\x18\x06 \x01(\x04H\x02R\x16backoffMaxMilliseconds\x88\x01\x01\x12&\n" +
 	"\fmax_attempts\x18\a \x01(\rH\x03R\vmaxAttempts\x88\x01\x01\x12\x19\n" +
 	"\x05owner\x18\b \x01(\tH\x04R\x05owner\x88\x01\x01\x12E\n" +
-	"\x1cattempt_timeout_milliseconds\x18\t \x01(\x04H\x05R\x1aattemptTimeoutMilliseconds\x88\x01\x01B\x1d\n" +
+	"\x1cattempt_timeout_milliseconds\x18\t \x01(\x04H\x05R\x1aattemptTimeoutMilliseconds\x88\x01\x01\x122\n" +
+	"\x12delay_milliseconds\x18\n" +
+	" \x01(\x04H\x06R\x11delayMilliseconds\x88\x01\x01B\x1d\n" +
 	"\x1b_lease_timeout_millisecondsB\x1b\n" +
 	"\x19_backoff_min_millisecondsB\x1b\n" +
 	"\x19_backoff_max_millisecondsB\x0f\n" +
 	"\r_max_attemptsB\b\n" +
 	"\x06_ownerB\x1f\n" +
-	"\x1d_attempt_timeout_milliseconds\"H\n" +
+	"\x1d_attempt_timeout_millisecondsB\x15\n" +
+	"\x13_delay_milliseconds\"H\n" +
 	"\x0eConsumerFilter\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"|\n" +
@@ -2247,12 +2792,22 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x05index\x18\x03 \x01(\x04H\x00R\x05index\x12!\n" +
 	"\vtime_micros\x18\x04 \x01(\x04H\x00R\n" +
 	"timeMicrosB\x04\n" +
-	"\x02at\"\xc0\x01\n" +
+	"\x02at\"\xf3\x01\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x122\n" +
 	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\x122\n" +
-	"\x06causes\x18\x04 \x01(\v2\x1a.raftlog.v1.ConsumerCausesR\x06causes\"\xbb\x05\n" +
+	"\x06causes\x18\x04 \x01(\v2\x1a.raftlog.v1.ConsumerCausesR\x06causes\x121\n" +
+	"\x05queue\x18\x05 \x01(\v2\x1b.raftlog.v1.SubjectProgressR\x05queue\"\xeb\x01\n" +
+	"\x0fSubjectProgress\x12.\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.SubjectStateR\x05state\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
+	"\battempts\x18\x03 \x01(\rR\battempts\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x16\n" +
+	"\x06worker\x18\x05 \x01(\tR\x06worker\x12&\n" +
+	"\x0fdue_time_micros\x18\x06 \x01(\x04R\rdueTimeMicros\x12 \n" +
+	"\fout_of_range\x18\a \x01(\bR\n" +
+	"outOfRange\"\xcf\a\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
 	"\apending\x18\x02 \x01(\x04H\x00R\apending\x88\x01\x01\x120\n" +
@@ -2271,10 +2826,18 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x0fnext_kept_index\x18\x0e \x01(\x04R\rnextKeptIndex\x12.\n" +
 	"\x10pending_unparked\x18\x0f \x01(\x04H\x01R\x0fpendingUnparked\x88\x01\x01\x12\x18\n" +
 	"\afailing\x18\x10 \x01(\rR\afailing\x12'\n" +
-	"\x0funserved_queues\x18\x11 \x01(\rR\x0eunservedQueuesB\n" +
+	"\x0funserved_queues\x18\x11 \x01(\rR\x0eunservedQueues\x12!\n" +
+	"\tscheduled\x18\x12 \x01(\x04H\x02R\tscheduled\x88\x01\x01\x120\n" +
+	"\x14next_scheduled_index\x18\x13 \x01(\x04R\x12nextScheduledIndex\x12/\n" +
+	"\x14next_due_time_micros\x18\x14 \x01(\x04R\x11nextDueTimeMicros\x12\x16\n" +
+	"\x06paused\x18\x15 \x01(\bR\x06paused\x12E\n" +
+	"\x1crequested_delay_milliseconds\x18\x16 \x01(\x04H\x03R\x1arequestedDelayMilliseconds\x88\x01\x01B\n" +
 	"\n" +
 	"\b_pendingB\x13\n" +
-	"\x11_pending_unparked\"\xbc\x01\n" +
+	"\x11_pending_unparkedB\f\n" +
+	"\n" +
+	"_scheduledB\x1f\n" +
+	"\x1d_requested_delay_milliseconds\"\xbc\x01\n" +
 	"\x0eConsumerCauses\x128\n" +
 	"\x0eoldest_failing\x18\x01 \x01(\v2\x11.raftlog.v1.QueueR\roldestFailing\x128\n" +
 	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
@@ -2290,13 +2853,16 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x12GetConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"G\n" +
 	"\x13GetConsumerResponse\x120\n" +
-	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\"\x16\n" +
-	"\x14ListConsumersRequest\"K\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\"A\n" +
+	"\x14ListConsumersRequest\x12\x1d\n" +
+	"\asubject\x18\x01 \x01(\tH\x00R\asubject\x88\x01\x01B\n" +
+	"\n" +
+	"\b_subject\"K\n" +
 	"\x15ListConsumersResponse\x122\n" +
 	"\tconsumers\x18\x01 \x03(\v2\x14.raftlog.v1.ConsumerR\tconsumers\"+\n" +
 	"\x15DeleteConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16DeleteConsumerResponse\"\xce\x02\n" +
+	"\x16DeleteConsumerResponse\"\x99\x03\n" +
 	"\vPullRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06leases\x18\x02 \x01(\rR\x06leases\x12%\n" +
@@ -2306,8 +2872,11 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x06worker\x18\x06 \x01(\tR\x06worker\x122\n" +
 	"\x06filter\x18\a \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12\x16\n" +
 	"\x06number\x18\b \x01(\x04R\x06number\x12#\n" +
-	"\rlast_answered\x18\t \x01(\x04R\flastAnsweredB\x14\n" +
-	"\x12_wait_milliseconds\"w\n" +
+	"\rlast_answered\x18\t \x01(\x04R\flastAnswered\x122\n" +
+	"\x12delay_milliseconds\x18\n" +
+	" \x01(\x04H\x01R\x11delayMilliseconds\x88\x01\x01B\x14\n" +
+	"\x12_wait_millisecondsB\x15\n" +
+	"\x13_delay_milliseconds\"w\n" +
 	"\fPullResponse\x12)\n" +
 	"\x06leases\x18\x01 \x03(\v2\x11.raftlog.v1.LeaseR\x06leases\x12<\n" +
 	"\x1alease_timeout_milliseconds\x18\x02 \x01(\x04R\x18leaseTimeoutMilliseconds\"\x8e\x01\n" +
@@ -2363,18 +2932,43 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x15DropOperationsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"0\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"J\n" +
 	"\x16DropOperationsResponse\x12\x16\n" +
-	"\x06queues\x18\x01 \x01(\rR\x06queues\"[\n" +
+	"\x06queues\x18\x01 \x01(\rR\x06queues\x12\x18\n" +
+	"\aindexes\x18\x02 \x03(\x04R\aindexes\"[\n" +
 	"\x14ResetConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
 	"\x05start\x18\x02 \x01(\v2\x19.raftlog.v1.ConsumerStartR\x05start\"I\n" +
 	"\x15ResetConsumerResponse\x120\n" +
-	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer*c\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\"*\n" +
+	"\x14PauseConsumerRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"I\n" +
+	"\x15PauseConsumerResponse\x120\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\"+\n" +
+	"\x15ResumeConsumerRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"J\n" +
+	"\x16ResumeConsumerResponse\x120\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\"_\n" +
+	"\x10RedeliverRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1d\n" +
+	"\n" +
+	"from_index\x18\x03 \x01(\x04R\tfromIndex\"+\n" +
+	"\x11RedeliverResponse\x12\x16\n" +
+	"\x06queues\x18\x01 \x01(\rR\x06queues*c\n" +
 	"\rConsumerOrder\x12\x1e\n" +
 	"\x1aCONSUMER_ORDER_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CONSUMER_ORDER_SUBJECT\x10\x01\x12\x16\n" +
-	"\x12CONSUMER_ORDER_LOG\x10\x02*t\n" +
+	"\x12CONSUMER_ORDER_LOG\x10\x02*\xe4\x01\n" +
+	"\fSubjectState\x12\x1d\n" +
+	"\x19SUBJECT_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13SUBJECT_STATE_READY\x10\x01\x12\x18\n" +
+	"\x14SUBJECT_STATE_LEASED\x10\x02\x12\x19\n" +
+	"\x15SUBJECT_STATE_WAITING\x10\x03\x12\x18\n" +
+	"\x14SUBJECT_STATE_PARKED\x10\x04\x12\x16\n" +
+	"\x12SUBJECT_STATE_DONE\x10\x05\x12\x1b\n" +
+	"\x17SUBJECT_STATE_SCHEDULED\x10\x06\x12\x18\n" +
+	"\x14SUBJECT_STATE_BEHIND\x10\a*t\n" +
 	"\rConsumerStall\x12\x1e\n" +
 	"\x1aCONSUMER_STALL_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bCONSUMER_STALL_OUT_OF_RANGE\x10\x01\x12\"\n" +
@@ -2391,7 +2985,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x11QUEUE_STATE_READY\x10\x01\x12\x16\n" +
 	"\x12QUEUE_STATE_LEASED\x10\x02\x12\x17\n" +
 	"\x13QUEUE_STATE_WAITING\x10\x03\x12\x16\n" +
-	"\x12QUEUE_STATE_PARKED\x10\x042\xbd\x06\n" +
+	"\x12QUEUE_STATE_PARKED\x10\x042\xb6\b\n" +
 	"\tConsumers\x12Z\n" +
 	"\x0fDeclareConsumer\x12\".raftlog.v1.DeclareConsumerRequest\x1a#.raftlog.v1.DeclareConsumerResponse\x12N\n" +
 	"\vGetConsumer\x12\x1e.raftlog.v1.GetConsumerRequest\x1a\x1f.raftlog.v1.GetConsumerResponse\x12T\n" +
@@ -2403,7 +2997,10 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"ListQueues\x12\x1d.raftlog.v1.ListQueuesRequest\x1a\x1e.raftlog.v1.ListQueuesResponse\x12N\n" +
 	"\vRetryQueues\x12\x1e.raftlog.v1.RetryQueuesRequest\x1a\x1f.raftlog.v1.RetryQueuesResponse\x12W\n" +
 	"\x0eDropOperations\x12!.raftlog.v1.DropOperationsRequest\x1a\".raftlog.v1.DropOperationsResponse\x12T\n" +
-	"\rResetConsumer\x12 .raftlog.v1.ResetConsumerRequest\x1a!.raftlog.v1.ResetConsumerResponseB8\n" +
+	"\rResetConsumer\x12 .raftlog.v1.ResetConsumerRequest\x1a!.raftlog.v1.ResetConsumerResponse\x12T\n" +
+	"\rPauseConsumer\x12 .raftlog.v1.PauseConsumerRequest\x1a!.raftlog.v1.PauseConsumerResponse\x12W\n" +
+	"\x0eResumeConsumer\x12!.raftlog.v1.ResumeConsumerRequest\x1a\".raftlog.v1.ResumeConsumerResponse\x12H\n" +
+	"\tRedeliver\x12\x1c.raftlog.v1.RedeliverRequest\x1a\x1d.raftlog.v1.RedeliverResponseB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -2418,94 +3015,112 @@ func file_raftlog_v1_consumers_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_consumers_proto_rawDescData
 }
 
-var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(ConsumerOrder)(0),              // 0: raftlog.v1.ConsumerOrder
-	(ConsumerStall)(0),              // 1: raftlog.v1.ConsumerStall
-	(LeaseAction)(0),                // 2: raftlog.v1.LeaseAction
-	(QueueState)(0),                 // 3: raftlog.v1.QueueState
-	(*ConsumerSettings)(nil),        // 4: raftlog.v1.ConsumerSettings
-	(*ConsumerFilter)(nil),          // 5: raftlog.v1.ConsumerFilter
-	(*ConsumerStart)(nil),           // 6: raftlog.v1.ConsumerStart
-	(*Consumer)(nil),                // 7: raftlog.v1.Consumer
-	(*ConsumerStatus)(nil),          // 8: raftlog.v1.ConsumerStatus
-	(*ConsumerCauses)(nil),          // 9: raftlog.v1.ConsumerCauses
-	(*DeclareConsumerRequest)(nil),  // 10: raftlog.v1.DeclareConsumerRequest
-	(*DeclareConsumerResponse)(nil), // 11: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerRequest)(nil),      // 12: raftlog.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 13: raftlog.v1.GetConsumerResponse
-	(*ListConsumersRequest)(nil),    // 14: raftlog.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 15: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),   // 16: raftlog.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 17: raftlog.v1.DeleteConsumerResponse
-	(*PullRequest)(nil),             // 18: raftlog.v1.PullRequest
-	(*PullResponse)(nil),            // 19: raftlog.v1.PullResponse
-	(*Lease)(nil),                   // 20: raftlog.v1.Lease
-	(*AcknowledgeRequest)(nil),      // 21: raftlog.v1.AcknowledgeRequest
-	(*Acknowledgement)(nil),         // 22: raftlog.v1.Acknowledgement
-	(*AcknowledgeResponse)(nil),     // 23: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesRequest)(nil),       // 24: raftlog.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 25: raftlog.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 26: raftlog.v1.Queue
-	(*RetryQueuesRequest)(nil),      // 27: raftlog.v1.RetryQueuesRequest
-	(*RetryQueuesResponse)(nil),     // 28: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsRequest)(nil),   // 29: raftlog.v1.DropOperationsRequest
-	(*DropOperationsResponse)(nil),  // 30: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerRequest)(nil),    // 31: raftlog.v1.ResetConsumerRequest
-	(*ResetConsumerResponse)(nil),   // 32: raftlog.v1.ResetConsumerResponse
-	(*LoggedOperation)(nil),         // 33: raftlog.v1.LoggedOperation
+	(SubjectState)(0),               // 1: raftlog.v1.SubjectState
+	(ConsumerStall)(0),              // 2: raftlog.v1.ConsumerStall
+	(LeaseAction)(0),                // 3: raftlog.v1.LeaseAction
+	(QueueState)(0),                 // 4: raftlog.v1.QueueState
+	(*ConsumerSettings)(nil),        // 5: raftlog.v1.ConsumerSettings
+	(*ConsumerFilter)(nil),          // 6: raftlog.v1.ConsumerFilter
+	(*ConsumerStart)(nil),           // 7: raftlog.v1.ConsumerStart
+	(*Consumer)(nil),                // 8: raftlog.v1.Consumer
+	(*SubjectProgress)(nil),         // 9: raftlog.v1.SubjectProgress
+	(*ConsumerStatus)(nil),          // 10: raftlog.v1.ConsumerStatus
+	(*ConsumerCauses)(nil),          // 11: raftlog.v1.ConsumerCauses
+	(*DeclareConsumerRequest)(nil),  // 12: raftlog.v1.DeclareConsumerRequest
+	(*DeclareConsumerResponse)(nil), // 13: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerRequest)(nil),      // 14: raftlog.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 15: raftlog.v1.GetConsumerResponse
+	(*ListConsumersRequest)(nil),    // 16: raftlog.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 17: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),   // 18: raftlog.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 19: raftlog.v1.DeleteConsumerResponse
+	(*PullRequest)(nil),             // 20: raftlog.v1.PullRequest
+	(*PullResponse)(nil),            // 21: raftlog.v1.PullResponse
+	(*Lease)(nil),                   // 22: raftlog.v1.Lease
+	(*AcknowledgeRequest)(nil),      // 23: raftlog.v1.AcknowledgeRequest
+	(*Acknowledgement)(nil),         // 24: raftlog.v1.Acknowledgement
+	(*AcknowledgeResponse)(nil),     // 25: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesRequest)(nil),       // 26: raftlog.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 27: raftlog.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 28: raftlog.v1.Queue
+	(*RetryQueuesRequest)(nil),      // 29: raftlog.v1.RetryQueuesRequest
+	(*RetryQueuesResponse)(nil),     // 30: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsRequest)(nil),   // 31: raftlog.v1.DropOperationsRequest
+	(*DropOperationsResponse)(nil),  // 32: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerRequest)(nil),    // 33: raftlog.v1.ResetConsumerRequest
+	(*ResetConsumerResponse)(nil),   // 34: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerRequest)(nil),    // 35: raftlog.v1.PauseConsumerRequest
+	(*PauseConsumerResponse)(nil),   // 36: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerRequest)(nil),   // 37: raftlog.v1.ResumeConsumerRequest
+	(*ResumeConsumerResponse)(nil),  // 38: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverRequest)(nil),        // 39: raftlog.v1.RedeliverRequest
+	(*RedeliverResponse)(nil),       // 40: raftlog.v1.RedeliverResponse
+	(*LoggedOperation)(nil),         // 41: raftlog.v1.LoggedOperation
 }
 var file_raftlog_v1_consumers_proto_depIdxs = []int32{
-	5,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
+	6,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
 	0,  // 1: raftlog.v1.ConsumerSettings.order:type_name -> raftlog.v1.ConsumerOrder
-	6,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
-	4,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
-	8,  // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
-	9,  // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
-	1,  // 6: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
-	26, // 7: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
-	26, // 8: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
-	5,  // 9: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
-	4,  // 10: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	7,  // 11: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	7,  // 12: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	7,  // 13: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	5,  // 14: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
-	20, // 15: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	33, // 16: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	22, // 17: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	2,  // 18: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	3,  // 19: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	26, // 20: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	3,  // 21: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	6,  // 22: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	7,  // 23: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	10, // 24: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	12, // 25: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	14, // 26: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	16, // 27: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	18, // 28: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	21, // 29: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	24, // 30: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	27, // 31: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	29, // 32: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	31, // 33: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	11, // 34: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	13, // 35: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	15, // 36: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	17, // 37: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	19, // 38: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	23, // 39: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	25, // 40: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	28, // 41: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	30, // 42: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	32, // 43: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	34, // [34:44] is the sub-list for method output_type
-	24, // [24:34] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	7,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
+	5,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
+	10, // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
+	11, // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
+	9,  // 6: raftlog.v1.Consumer.queue:type_name -> raftlog.v1.SubjectProgress
+	1,  // 7: raftlog.v1.SubjectProgress.state:type_name -> raftlog.v1.SubjectState
+	2,  // 8: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
+	28, // 9: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
+	28, // 10: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
+	6,  // 11: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
+	5,  // 12: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	8,  // 13: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	8,  // 14: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	8,  // 15: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	6,  // 16: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	22, // 17: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	41, // 18: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	24, // 19: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	3,  // 20: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	4,  // 21: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	28, // 22: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	4,  // 23: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	7,  // 24: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	8,  // 25: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	8,  // 26: raftlog.v1.PauseConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	8,  // 27: raftlog.v1.ResumeConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	12, // 28: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	14, // 29: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	16, // 30: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	18, // 31: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	20, // 32: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	23, // 33: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	26, // 34: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	29, // 35: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	31, // 36: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	33, // 37: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	35, // 38: raftlog.v1.Consumers.PauseConsumer:input_type -> raftlog.v1.PauseConsumerRequest
+	37, // 39: raftlog.v1.Consumers.ResumeConsumer:input_type -> raftlog.v1.ResumeConsumerRequest
+	39, // 40: raftlog.v1.Consumers.Redeliver:input_type -> raftlog.v1.RedeliverRequest
+	13, // 41: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	15, // 42: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	17, // 43: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	19, // 44: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	21, // 45: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	25, // 46: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	27, // 47: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	30, // 48: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	32, // 49: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	34, // 50: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	36, // 51: raftlog.v1.Consumers.PauseConsumer:output_type -> raftlog.v1.PauseConsumerResponse
+	38, // 52: raftlog.v1.Consumers.ResumeConsumer:output_type -> raftlog.v1.ResumeConsumerResponse
+	40, // 53: raftlog.v1.Consumers.Redeliver:output_type -> raftlog.v1.RedeliverResponse
+	41, // [41:54] is the sub-list for method output_type
+	28, // [28:41] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }
@@ -2521,16 +3136,17 @@ func file_raftlog_v1_consumers_proto_init() {
 		(*ConsumerStart_Index)(nil),
 		(*ConsumerStart_TimeMicros)(nil),
 	}
-	file_raftlog_v1_consumers_proto_msgTypes[4].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[14].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[18].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[5].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[11].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[15].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_consumers_proto_rawDesc), len(file_raftlog_v1_consumers_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   29,
+			NumEnums:      5,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

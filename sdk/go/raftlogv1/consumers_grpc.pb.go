@@ -28,6 +28,9 @@ const (
 	Consumers_RetryQueues_FullMethodName     = "/raftlog.v1.Consumers/RetryQueues"
 	Consumers_DropOperations_FullMethodName  = "/raftlog.v1.Consumers/DropOperations"
 	Consumers_ResetConsumer_FullMethodName   = "/raftlog.v1.Consumers/ResetConsumer"
+	Consumers_PauseConsumer_FullMethodName   = "/raftlog.v1.Consumers/PauseConsumer"
+	Consumers_ResumeConsumer_FullMethodName  = "/raftlog.v1.Consumers/ResumeConsumer"
+	Consumers_Redeliver_FullMethodName       = "/raftlog.v1.Consumers/Redeliver"
 )
 
 // ConsumersClient is the client API for Consumers service.
@@ -38,7 +41,7 @@ const (
 // feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 //
 // Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-// once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
 type ConsumersClient interface {
 	// Creates a consumer, or changes its settings. A declaration that changes nothing writes nothing.
 	DeclareConsumer(ctx context.Context, in *DeclareConsumerRequest, opts ...grpc.CallOption) (*DeclareConsumerResponse, error)
@@ -60,6 +63,12 @@ type ConsumersClient interface {
 	DropOperations(ctx context.Context, in *DropOperationsRequest, opts ...grpc.CallOption) (*DropOperationsResponse, error)
 	// Sets a new start, and forgets all queues and leases.
 	ResetConsumer(ctx context.Context, in *ResetConsumerRequest, opts ...grpc.CallOption) (*ResetConsumerResponse, error)
+	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+	PauseConsumer(ctx context.Context, in *PauseConsumerRequest, opts ...grpc.CallOption) (*PauseConsumerResponse, error)
+	ResumeConsumer(ctx context.Context, in *ResumeConsumerRequest, opts ...grpc.CallOption) (*ResumeConsumerResponse, error)
+	// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+	// position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+	Redeliver(ctx context.Context, in *RedeliverRequest, opts ...grpc.CallOption) (*RedeliverResponse, error)
 }
 
 type consumersClient struct {
@@ -170,6 +179,36 @@ func (c *consumersClient) ResetConsumer(ctx context.Context, in *ResetConsumerRe
 	return out, nil
 }
 
+func (c *consumersClient) PauseConsumer(ctx context.Context, in *PauseConsumerRequest, opts ...grpc.CallOption) (*PauseConsumerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PauseConsumerResponse)
+	err := c.cc.Invoke(ctx, Consumers_PauseConsumer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consumersClient) ResumeConsumer(ctx context.Context, in *ResumeConsumerRequest, opts ...grpc.CallOption) (*ResumeConsumerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResumeConsumerResponse)
+	err := c.cc.Invoke(ctx, Consumers_ResumeConsumer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *consumersClient) Redeliver(ctx context.Context, in *RedeliverRequest, opts ...grpc.CallOption) (*RedeliverResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RedeliverResponse)
+	err := c.cc.Invoke(ctx, Consumers_Redeliver_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ConsumersServer is the server API for Consumers service.
 // All implementations must embed UnimplementedConsumersServer
 // for forward compatibility.
@@ -178,7 +217,7 @@ func (c *consumersClient) ResetConsumer(ctx context.Context, in *ResetConsumerRe
 // feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 //
 // Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-// once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+// once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
 type ConsumersServer interface {
 	// Creates a consumer, or changes its settings. A declaration that changes nothing writes nothing.
 	DeclareConsumer(context.Context, *DeclareConsumerRequest) (*DeclareConsumerResponse, error)
@@ -200,6 +239,12 @@ type ConsumersServer interface {
 	DropOperations(context.Context, *DropOperationsRequest) (*DropOperationsResponse, error)
 	// Sets a new start, and forgets all queues and leases.
 	ResetConsumer(context.Context, *ResetConsumerRequest) (*ResetConsumerResponse, error)
+	// Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+	PauseConsumer(context.Context, *PauseConsumerRequest) (*PauseConsumerResponse, error)
+	ResumeConsumer(context.Context, *ResumeConsumerRequest) (*ResumeConsumerResponse, error)
+	// Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+	// position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+	Redeliver(context.Context, *RedeliverRequest) (*RedeliverResponse, error)
 	mustEmbedUnimplementedConsumersServer()
 }
 
@@ -239,6 +284,15 @@ func (UnimplementedConsumersServer) DropOperations(context.Context, *DropOperati
 }
 func (UnimplementedConsumersServer) ResetConsumer(context.Context, *ResetConsumerRequest) (*ResetConsumerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResetConsumer not implemented")
+}
+func (UnimplementedConsumersServer) PauseConsumer(context.Context, *PauseConsumerRequest) (*PauseConsumerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PauseConsumer not implemented")
+}
+func (UnimplementedConsumersServer) ResumeConsumer(context.Context, *ResumeConsumerRequest) (*ResumeConsumerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResumeConsumer not implemented")
+}
+func (UnimplementedConsumersServer) Redeliver(context.Context, *RedeliverRequest) (*RedeliverResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Redeliver not implemented")
 }
 func (UnimplementedConsumersServer) mustEmbedUnimplementedConsumersServer() {}
 func (UnimplementedConsumersServer) testEmbeddedByValue()                   {}
@@ -441,6 +495,60 @@ func _Consumers_ResetConsumer_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Consumers_PauseConsumer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PauseConsumerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumersServer).PauseConsumer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Consumers_PauseConsumer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumersServer).PauseConsumer(ctx, req.(*PauseConsumerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Consumers_ResumeConsumer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeConsumerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumersServer).ResumeConsumer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Consumers_ResumeConsumer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumersServer).ResumeConsumer(ctx, req.(*ResumeConsumerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Consumers_Redeliver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RedeliverRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumersServer).Redeliver(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Consumers_Redeliver_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumersServer).Redeliver(ctx, req.(*RedeliverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Consumers_ServiceDesc is the grpc.ServiceDesc for Consumers service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -487,6 +595,18 @@ var Consumers_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ResetConsumer",
 			Handler:    _Consumers_ResetConsumer_Handler,
+		},
+		{
+			MethodName: "PauseConsumer",
+			Handler:    _Consumers_PauseConsumer_Handler,
+		},
+		{
+			MethodName: "ResumeConsumer",
+			Handler:    _Consumers_ResumeConsumer_Handler,
+		},
+		{
+			MethodName: "Redeliver",
+			Handler:    _Consumers_Redeliver_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -884,6 +884,9 @@ type ConsumerCall struct {
 	//	*ConsumerCall_Retry
 	//	*ConsumerCall_Drop
 	//	*ConsumerCall_Reset_
+	//	*ConsumerCall_Pause
+	//	*ConsumerCall_Resume
+	//	*ConsumerCall_Redeliver
 	Request       isConsumerCall_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1037,6 +1040,33 @@ func (x *ConsumerCall) GetReset_() *ResetConsumerRequest {
 	return nil
 }
 
+func (x *ConsumerCall) GetPause() *PauseConsumerRequest {
+	if x != nil {
+		if x, ok := x.Request.(*ConsumerCall_Pause); ok {
+			return x.Pause
+		}
+	}
+	return nil
+}
+
+func (x *ConsumerCall) GetResume() *ResumeConsumerRequest {
+	if x != nil {
+		if x, ok := x.Request.(*ConsumerCall_Resume); ok {
+			return x.Resume
+		}
+	}
+	return nil
+}
+
+func (x *ConsumerCall) GetRedeliver() *RedeliverRequest {
+	if x != nil {
+		if x, ok := x.Request.(*ConsumerCall_Redeliver); ok {
+			return x.Redeliver
+		}
+	}
+	return nil
+}
+
 type isConsumerCall_Request interface {
 	isConsumerCall_Request()
 }
@@ -1081,6 +1111,18 @@ type ConsumerCall_Reset_ struct {
 	Reset_ *ResetConsumerRequest `protobuf:"bytes,13,opt,name=reset,proto3,oneof"`
 }
 
+type ConsumerCall_Pause struct {
+	Pause *PauseConsumerRequest `protobuf:"bytes,14,opt,name=pause,proto3,oneof"`
+}
+
+type ConsumerCall_Resume struct {
+	Resume *ResumeConsumerRequest `protobuf:"bytes,15,opt,name=resume,proto3,oneof"`
+}
+
+type ConsumerCall_Redeliver struct {
+	Redeliver *RedeliverRequest `protobuf:"bytes,16,opt,name=redeliver,proto3,oneof"`
+}
+
 func (*ConsumerCall_Declare) isConsumerCall_Request() {}
 
 func (*ConsumerCall_Get) isConsumerCall_Request() {}
@@ -1100,6 +1142,12 @@ func (*ConsumerCall_Retry) isConsumerCall_Request() {}
 func (*ConsumerCall_Drop) isConsumerCall_Request() {}
 
 func (*ConsumerCall_Reset_) isConsumerCall_Request() {}
+
+func (*ConsumerCall_Pause) isConsumerCall_Request() {}
+
+func (*ConsumerCall_Resume) isConsumerCall_Request() {}
+
+func (*ConsumerCall_Redeliver) isConsumerCall_Request() {}
 
 // What the access rules of the node allow a client. The replicator compares it with the owner and the filter of the consumer.
 type ConsumerCaller struct {
@@ -1223,6 +1271,9 @@ type ConsumerAnswer struct {
 	//	*ConsumerAnswer_Retry
 	//	*ConsumerAnswer_Drop
 	//	*ConsumerAnswer_Reset_
+	//	*ConsumerAnswer_Pause
+	//	*ConsumerAnswer_Resume
+	//	*ConsumerAnswer_Redeliver
 	Response      isConsumerAnswer_Response `protobuf_oneof:"response"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1355,6 +1406,33 @@ func (x *ConsumerAnswer) GetReset_() *ResetConsumerResponse {
 	return nil
 }
 
+func (x *ConsumerAnswer) GetPause() *PauseConsumerResponse {
+	if x != nil {
+		if x, ok := x.Response.(*ConsumerAnswer_Pause); ok {
+			return x.Pause
+		}
+	}
+	return nil
+}
+
+func (x *ConsumerAnswer) GetResume() *ResumeConsumerResponse {
+	if x != nil {
+		if x, ok := x.Response.(*ConsumerAnswer_Resume); ok {
+			return x.Resume
+		}
+	}
+	return nil
+}
+
+func (x *ConsumerAnswer) GetRedeliver() *RedeliverResponse {
+	if x != nil {
+		if x, ok := x.Response.(*ConsumerAnswer_Redeliver); ok {
+			return x.Redeliver
+		}
+	}
+	return nil
+}
+
 type isConsumerAnswer_Response interface {
 	isConsumerAnswer_Response()
 }
@@ -1399,6 +1477,18 @@ type ConsumerAnswer_Reset_ struct {
 	Reset_ *ResetConsumerResponse `protobuf:"bytes,13,opt,name=reset,proto3,oneof"`
 }
 
+type ConsumerAnswer_Pause struct {
+	Pause *PauseConsumerResponse `protobuf:"bytes,14,opt,name=pause,proto3,oneof"`
+}
+
+type ConsumerAnswer_Resume struct {
+	Resume *ResumeConsumerResponse `protobuf:"bytes,15,opt,name=resume,proto3,oneof"`
+}
+
+type ConsumerAnswer_Redeliver struct {
+	Redeliver *RedeliverResponse `protobuf:"bytes,16,opt,name=redeliver,proto3,oneof"`
+}
+
 func (*ConsumerAnswer_Declare) isConsumerAnswer_Response() {}
 
 func (*ConsumerAnswer_Get) isConsumerAnswer_Response() {}
@@ -1418,6 +1508,12 @@ func (*ConsumerAnswer_Retry) isConsumerAnswer_Response() {}
 func (*ConsumerAnswer_Drop) isConsumerAnswer_Response() {}
 
 func (*ConsumerAnswer_Reset_) isConsumerAnswer_Response() {}
+
+func (*ConsumerAnswer_Pause) isConsumerAnswer_Response() {}
+
+func (*ConsumerAnswer_Resume) isConsumerAnswer_Response() {}
+
+func (*ConsumerAnswer_Redeliver) isConsumerAnswer_Response() {}
 
 type HashOperationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4439,7 +4535,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x15DeliverHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x121\n" +
 	"\x06answer\x18\x02 \x01(\v2\x19.raftlog.v1.HistoryAnswerR\x06answer\"\x18\n" +
-	"\x16DeliverHistoryResponse\"\xcd\x05\n" +
+	"\x16DeliverHistoryResponse\"\x82\a\n" +
 	"\fConsumerCall\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x122\n" +
 	"\x06caller\x18\x02 \x01(\v2\x1a.raftlog.v1.ConsumerCallerR\x06caller\x12!\n" +
@@ -4454,7 +4550,10 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	" \x01(\v2\x1d.raftlog.v1.ListQueuesRequestH\x00R\x06queues\x126\n" +
 	"\x05retry\x18\v \x01(\v2\x1e.raftlog.v1.RetryQueuesRequestH\x00R\x05retry\x127\n" +
 	"\x04drop\x18\f \x01(\v2!.raftlog.v1.DropOperationsRequestH\x00R\x04drop\x128\n" +
-	"\x05reset\x18\r \x01(\v2 .raftlog.v1.ResetConsumerRequestH\x00R\x05resetB\t\n" +
+	"\x05reset\x18\r \x01(\v2 .raftlog.v1.ResetConsumerRequestH\x00R\x05reset\x128\n" +
+	"\x05pause\x18\x0e \x01(\v2 .raftlog.v1.PauseConsumerRequestH\x00R\x05pause\x12;\n" +
+	"\x06resume\x18\x0f \x01(\v2!.raftlog.v1.ResumeConsumerRequestH\x00R\x06resume\x12<\n" +
+	"\tredeliver\x18\x10 \x01(\v2\x1c.raftlog.v1.RedeliverRequestH\x00R\tredeliverB\t\n" +
 	"\arequest\"\x87\x02\n" +
 	"\x0eConsumerCaller\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
@@ -4464,7 +4563,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12+\n" +
 	"\x11certificate_names\x18\a \x03(\tR\x10certificateNames\x12$\n" +
-	"\x0enames_in_rules\x18\b \x03(\tR\fnamesInRules\"\xe6\x04\n" +
+	"\x0enames_in_rules\x18\b \x03(\tR\fnamesInRules\"\x9e\x06\n" +
 	"\x0eConsumerAnswer\x12?\n" +
 	"\adeclare\x18\x04 \x01(\v2#.raftlog.v1.DeclareConsumerResponseH\x00R\adeclare\x123\n" +
 	"\x03get\x18\x05 \x01(\v2\x1f.raftlog.v1.GetConsumerResponseH\x00R\x03get\x127\n" +
@@ -4476,7 +4575,10 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	" \x01(\v2\x1e.raftlog.v1.ListQueuesResponseH\x00R\x06queues\x127\n" +
 	"\x05retry\x18\v \x01(\v2\x1f.raftlog.v1.RetryQueuesResponseH\x00R\x05retry\x128\n" +
 	"\x04drop\x18\f \x01(\v2\".raftlog.v1.DropOperationsResponseH\x00R\x04drop\x129\n" +
-	"\x05reset\x18\r \x01(\v2!.raftlog.v1.ResetConsumerResponseH\x00R\x05resetB\n" +
+	"\x05reset\x18\r \x01(\v2!.raftlog.v1.ResetConsumerResponseH\x00R\x05reset\x129\n" +
+	"\x05pause\x18\x0e \x01(\v2!.raftlog.v1.PauseConsumerResponseH\x00R\x05pause\x12<\n" +
+	"\x06resume\x18\x0f \x01(\v2\".raftlog.v1.ResumeConsumerResponseH\x00R\x06resume\x12=\n" +
+	"\tredeliver\x18\x10 \x01(\v2\x1d.raftlog.v1.RedeliverResponseH\x00R\tredeliverB\n" +
 	"\n" +
 	"\bresponse\"P\n" +
 	"\x15HashOperationsRequest\x12\x1d\n" +
@@ -4808,25 +4910,31 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*RetryQueuesRequest)(nil),       // 63: raftlog.v1.RetryQueuesRequest
 	(*DropOperationsRequest)(nil),    // 64: raftlog.v1.DropOperationsRequest
 	(*ResetConsumerRequest)(nil),     // 65: raftlog.v1.ResetConsumerRequest
-	(*DeclareConsumerResponse)(nil),  // 66: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 67: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 68: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 69: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 70: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 71: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 72: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 73: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 74: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 75: raftlog.v1.ResetConsumerResponse
-	(*Condition)(nil),                // 76: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 77: raftlog.v1.OperationTrace
-	(*ExecutorStatus)(nil),           // 78: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 79: raftlog.v1.ExecutionOutcome
-	(*KeptHistory)(nil),              // 80: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 81: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 82: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 83: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 84: raftlog.v1.ControlExecutionResponse
+	(*PauseConsumerRequest)(nil),     // 66: raftlog.v1.PauseConsumerRequest
+	(*ResumeConsumerRequest)(nil),    // 67: raftlog.v1.ResumeConsumerRequest
+	(*RedeliverRequest)(nil),         // 68: raftlog.v1.RedeliverRequest
+	(*DeclareConsumerResponse)(nil),  // 69: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 70: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 71: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 72: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 73: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 74: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 75: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 76: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 77: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 78: raftlog.v1.ResetConsumerResponse
+	(*PauseConsumerResponse)(nil),    // 79: raftlog.v1.PauseConsumerResponse
+	(*ResumeConsumerResponse)(nil),   // 80: raftlog.v1.ResumeConsumerResponse
+	(*RedeliverResponse)(nil),        // 81: raftlog.v1.RedeliverResponse
+	(*Condition)(nil),                // 82: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 83: raftlog.v1.OperationTrace
+	(*ExecutorStatus)(nil),           // 84: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 85: raftlog.v1.ExecutionOutcome
+	(*KeptHistory)(nil),              // 86: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 87: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 88: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 89: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 90: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
 	50, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
@@ -4851,84 +4959,90 @@ var file_raftlog_v1_replicator_proto_depIdxs = []int32{
 	63, // 19: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
 	64, // 20: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
 	65, // 21: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	66, // 22: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	67, // 23: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	68, // 24: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	69, // 25: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	70, // 26: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	71, // 27: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	72, // 28: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	73, // 29: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	74, // 30: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	75, // 31: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	49, // 32: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	76, // 33: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	19, // 34: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	21, // 35: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	22, // 36: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	29, // 37: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	25, // 38: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	27, // 39: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	28, // 40: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	30, // 41: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	31, // 42: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	32, // 43: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	33, // 44: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	23, // 45: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	35, // 46: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	37, // 47: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	45, // 48: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	7,  // 49: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
-	20, // 50: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	26, // 51: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	42, // 52: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	24, // 53: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	77, // 54: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	77, // 55: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	42, // 56: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	26, // 57: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	43, // 58: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	44, // 59: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	46, // 60: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	27, // 61: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	47, // 62: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	40, // 63: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	78, // 64: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	34, // 65: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	36, // 66: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 67: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	38, // 68: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	41, // 69: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	79, // 70: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	42, // 71: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	42, // 72: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	42, // 73: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	80, // 74: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	48, // 75: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 76: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	18, // 77: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	14, // 78: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	16, // 79: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	81, // 80: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	82, // 81: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	11, // 82: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	8,  // 83: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	9,  // 84: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 85: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	39, // 86: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	15, // 87: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	17, // 88: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	83, // 89: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	84, // 90: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	13, // 91: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 92: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	10, // 93: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 94: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	86, // [86:95] is the sub-list for method output_type
-	77, // [77:86] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	66, // 22: raftlog.v1.ConsumerCall.pause:type_name -> raftlog.v1.PauseConsumerRequest
+	67, // 23: raftlog.v1.ConsumerCall.resume:type_name -> raftlog.v1.ResumeConsumerRequest
+	68, // 24: raftlog.v1.ConsumerCall.redeliver:type_name -> raftlog.v1.RedeliverRequest
+	69, // 25: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	70, // 26: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	71, // 27: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	72, // 28: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	73, // 29: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	74, // 30: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	75, // 31: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	76, // 32: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	77, // 33: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	78, // 34: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	79, // 35: raftlog.v1.ConsumerAnswer.pause:type_name -> raftlog.v1.PauseConsumerResponse
+	80, // 36: raftlog.v1.ConsumerAnswer.resume:type_name -> raftlog.v1.ResumeConsumerResponse
+	81, // 37: raftlog.v1.ConsumerAnswer.redeliver:type_name -> raftlog.v1.RedeliverResponse
+	49, // 38: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	82, // 39: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	19, // 40: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	21, // 41: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	22, // 42: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	29, // 43: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	25, // 44: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	27, // 45: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	28, // 46: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	30, // 47: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	31, // 48: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	32, // 49: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	33, // 50: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	23, // 51: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	35, // 52: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	37, // 53: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	45, // 54: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	7,  // 55: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	20, // 56: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	26, // 57: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	42, // 58: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	24, // 59: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	83, // 60: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	83, // 61: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	42, // 62: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	26, // 63: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	43, // 64: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	44, // 65: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	46, // 66: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	27, // 67: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	47, // 68: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	40, // 69: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	84, // 70: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	34, // 71: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	36, // 72: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 73: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	38, // 74: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	41, // 75: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	85, // 76: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	42, // 77: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	42, // 78: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	42, // 79: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	86, // 80: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	48, // 81: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 82: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	18, // 83: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	14, // 84: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	16, // 85: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	87, // 86: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	88, // 87: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	11, // 88: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	8,  // 89: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	9,  // 90: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 91: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	39, // 92: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	15, // 93: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	17, // 94: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	89, // 95: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	90, // 96: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	13, // 97: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 98: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	10, // 99: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 100: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	92, // [92:101] is the sub-list for method output_type
+	83, // [83:92] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -4968,6 +5082,9 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerCall_Retry)(nil),
 		(*ConsumerCall_Drop)(nil),
 		(*ConsumerCall_Reset_)(nil),
+		(*ConsumerCall_Pause)(nil),
+		(*ConsumerCall_Resume)(nil),
+		(*ConsumerCall_Redeliver)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[12].OneofWrappers = []any{
 		(*ConsumerAnswer_Declare)(nil),
@@ -4980,6 +5097,9 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerAnswer_Retry)(nil),
 		(*ConsumerAnswer_Drop)(nil),
 		(*ConsumerAnswer_Reset_)(nil),
+		(*ConsumerAnswer_Pause)(nil),
+		(*ConsumerAnswer_Resume)(nil),
+		(*ConsumerAnswer_Redeliver)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[17].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),

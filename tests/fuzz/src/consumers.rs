@@ -247,6 +247,12 @@ impl Rig {
             Some(Found::Gone { first: self.first })
         } else if matches!(read.purpose, Purpose::Count(_)) {
             Some(Found::Count(selected.count() as u64))
+        } else if let Purpose::CountDue(_, time) = read.purpose {
+            let due: Vec<_> = selected.take_while(|it| it.time_micros <= time.0).collect();
+            Some(Found::Due {
+                count: due.len() as u64,
+                through: due.last().map_or(read.from - 1, |it| OperationIndex(it.index)),
+            })
         } else {
             // A result may end early, and one with a single operation never exceeds its size.
             let next = selected.next();

@@ -30,7 +30,7 @@ pub use progress::{Progress, progress};
 /// Erasures by the index of their operation.
 pub(crate) type Erasures = BTreeMap<u64, Erasure>;
 
-/// What the names of objects say about rules.
+/// The rules, as far as the names of objects describe them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuleNames {
     /// By index. Two archivers may both store a rule, and the earlier copy counts.

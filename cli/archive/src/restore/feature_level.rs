@@ -9,8 +9,8 @@ use crate::{
     level::{IMPLIED_MAX, Record, highest},
 };
 
-/// The level from which a consumer may have an attempt timeout.
-const ATTEMPT_TIMEOUTS: FeatureLevel = FeatureLevel::FINE_OWNERS;
+/// The level from which a consumer may have an attempt timeout or a delay, or be paused.
+const CONSUMER_FEATURES: FeatureLevel = FeatureLevel::FINE_OWNERS;
 
 /// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
 pub(super) fn at(
@@ -31,10 +31,10 @@ pub(super) fn at(
 
 /// The level above [`IMPLIED_MAX`] that the settings of these consumers need. Below it, their workers could not declare them.
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
-    let mut settings = consumers.values().map(|consumer| consumer.settings.to_wire());
-    settings
-        .any(|settings| settings.attempt_timeout_milliseconds() > 0)
-        .then_some(ATTEMPT_TIMEOUTS)
+    consumers
+        .values()
+        .any(|consumer| consumer.settings.feature_of_level_5().is_some())
+        .then_some(CONSUMER_FEATURES)
 }
 
 /// Whether the level is known to have been raised before the target, whose last operation is `index`. In doubt the answer is no: a

@@ -159,6 +159,10 @@ fn with_workers() -> StoredConsumers {
     };
     consumer.rows.insert("b".into(), waiting);
     consumer.leases.insert("b".into(), lease);
+    consumer.shortening = Some(stored::Shortening {
+        worker: worker.clone(),
+        delay: Duration::ZERO,
+    });
     consumer.update = Some(Update {
         worker,
         filter: Arc::default(),

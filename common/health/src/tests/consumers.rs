@@ -84,7 +84,7 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
         ..ConsumerStatus::default()
     };
     let quiet = |it: &mut ConsumerStatus| it.last_pull_time_micros = ago(120);
-    for (case, consumer, problems, text) in [
+    let cases = vec![
         ("keeps up", mailer(|_| ()), "", ""),
         ("nothing to pull", mailer(|it| *it = idle), "", ""),
         (
@@ -219,7 +219,8 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             "too-many-queues",
             "10000 that fail",
         ),
-    ] {
+    ];
+    for (case, consumer, problems, text) in cases {
         let findings = ConsumersView::Checked(vec![consumer]).findings();
         let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
         let expected: Vec<String> = problems

@@ -1,11 +1,15 @@
 //! The matches after the position, as far as scans have read them. The position is not a field: it is the index before the first of them.
+//!
+//! Scheduled matches are kept apart, and count as not scanned until they are due.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 
+use super::budget::SCHEDULED_BYTES;
 use super::queue::Cached;
 use crate::read::weight;
 use crate::settings::Settings;
@@ -21,6 +25,13 @@ pub(super) struct Ahead {
     pub(super) scanned: OperationIndex,
     /// The number of matches that scans have found up to `scanned`, including those that the position has passed since.
     pub(super) seen: u64,
+    /// The first matches after `scanned`, if they are not due. They are all matches up to `scheduled_through`.
+    scheduled: VecDeque<LoggedOperation>,
+    scheduled_through: OperationIndex,
+    /// The weight of `scheduled`.
+    pub(super) scheduled_bytes: usize,
+    /// The last scan has found a scheduled match, so the next is likely to.
+    pub(super) is_at_schedule: bool,
 }
 
 impl Ahead {
@@ -60,30 +71,74 @@ impl Ahead {
         self.by_queue.contains_key(queue)
     }
 
+    /// The index and the time of the match at which scans have stopped, because it is not due.
+    pub(super) fn first_scheduled(&self) -> Option<(OperationIndex, UnixMicros)> {
+        let first = self.scheduled.front()?;
+        Some((OperationIndex(first.index), UnixMicros(first.time_micros)))
+    }
+
+    /// Whether a scan may find further matches up to this index that are due.
+    pub(super) fn lacks_due_through(&self, index: OperationIndex) -> bool {
+        self.scanned < index && self.scheduled.is_empty()
+    }
+
     /// Takes the result of a scan that began after `scanned`.
     pub(super) fn extend(
         &mut self,
         operations: Vec<LoggedOperation>,
         through: OperationIndex,
+        due_through: UnixMicros,
         settings: &Settings,
     ) {
+        assert!(self.scheduled.is_empty(), "no scan passes a scheduled match");
+        self.scheduled_through = through;
         for operation in operations {
-            let subject = settings.queue_of(&operation.subject);
-            let queue = self
-                .by_queue
-                .get_key_value(subject)
-                .map_or_else(|| subject.into(), |(queue, _)| Arc::clone(queue));
-            *self.by_queue.entry(Arc::clone(&queue)).or_default() += 1;
-            let weight = weight(&operation);
-            self.bytes += weight;
-            self.seen += 1;
-            self.operations.push_back(Cached {
-                operation,
-                weight,
-                queue,
-            });
+            if self.scheduled.is_empty() && operation.time_micros <= due_through.0 {
+                self.push(operation, settings);
+            } else if self.scheduled_bytes < SCHEDULED_BYTES {
+                self.scheduled_bytes += weight(&operation);
+                self.scheduled.push_back(operation);
+            } else {
+                self.scheduled_through = OperationIndex(operation.index - 1);
+                break;
+            }
         }
-        self.scanned = through;
+        self.is_at_schedule = !self.scheduled.is_empty();
+        self.scanned = self.before_scheduled();
+    }
+
+    /// Takes over the scheduled matches that have become due.
+    pub(super) fn release(&mut self, due_through: UnixMicros, settings: &Settings) {
+        while let Some(operation) = self
+            .scheduled
+            .pop_front_if(|first| first.time_micros <= due_through.0)
+        {
+            self.scheduled_bytes -= weight(&operation);
+            self.push(operation, settings);
+            self.scanned = self.before_scheduled();
+        }
+    }
+
+    fn before_scheduled(&self) -> OperationIndex {
+        self.first_scheduled()
+            .map_or(self.scheduled_through, |(index, _)| index - 1)
+    }
+
+    fn push(&mut self, operation: LoggedOperation, settings: &Settings) {
+        let subject = settings.queue_of(&operation.subject);
+        let queue = self
+            .by_queue
+            .get_key_value(subject)
+            .map_or_else(|| subject.into(), |(queue, _)| Arc::clone(queue));
+        *self.by_queue.entry(Arc::clone(&queue)).or_default() += 1;
+        let weight = weight(&operation);
+        self.bytes += weight;
+        self.seen += 1;
+        self.operations.push_back(Cached {
+            operation,
+            weight,
+            queue,
+        });
     }
 
     /// Moves the position past the first operation.

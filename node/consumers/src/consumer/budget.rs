@@ -30,3 +30,6 @@ pub(super) const GATHERED_DIVISOR: usize = 10;
 
 /// Otherwise, a pull waits for reads only while less than a 16th is in memory. With more, the next scan may not even begin.
 pub(super) const PLENTY_DIVISOR: usize = NEXT_SCAN_DIVISOR;
+
+/// A consumer keeps this much of its scheduled matches, however many there are, so that one scan serves many due times.
+pub(super) const SCHEDULED_BYTES: usize = 64 << 10;

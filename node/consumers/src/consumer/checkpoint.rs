@@ -115,6 +115,7 @@ impl Consumer {
                 || stored.settings != current.settings
                 || stored.leases != current.leases
                 || stored.update != current.update
+                || stored.shortening != current.shortening
                 || stored.erasure != current.erasure
         };
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
@@ -188,6 +189,7 @@ impl Consumer {
             rows,
             leases: BTreeMap::new(),
             update: self.update.clone().filter(|_| context.has_level_5()),
+            shortening: self.shortening.clone(),
             erasure: self.erasures.obeyed,
         };
         if self.handover != Handover::NotBegun {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_time::Time;
 
@@ -56,6 +57,8 @@ impl Consumer {
         let mut leases = Vec::new();
         let mut bytes = 0;
         let mut skipped = Skipped::default();
+        let due_through = self.due_through(context);
+        plant!(context.planted, OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
         let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts);
         if first_attempt.is_none() && !self.can_open(context) {
             // Look for a queue to open behind the matches of the open ones.
@@ -64,6 +67,9 @@ impl Consumer {
         while leases.len() < pull.leases_max
             && let Some(subject) = self.choose_queue(now, pull, &mut skipped, budget, context)
         {
+            if self.postpone_if_scheduled(&subject, due_through) {
+                continue;
+            }
             let wanted = self.fill_queue(&subject, pull, budget, context);
             bytes += LEASE_BYTES + subject.len();
             let queue = self.queues.all().get(&subject);
@@ -72,7 +78,7 @@ impl Consumer {
             // With the order `log`, the queue may have operations that this worker has not declared.
             for cached in cached
                 .take(wanted)
-                .take_while(|it| pull.wants(&it.operation.subject))
+                .take_while(|it| pull.wants(&it.operation.subject) && it.time() <= due_through)
             {
                 let is_first_of_answer = count == 0 && leases.is_empty();
                 if bytes + cached.weight > pull.bytes_max && !is_first_of_answer {
@@ -259,7 +265,8 @@ impl Consumer {
         self.retry_share.counted_at = now;
         let leased =
             |list| elapsed.saturating_mul(u32::try_from(self.queues.list(list).len()).unwrap_or(u32::MAX));
-        let is_unscanned = self.ahead.first().is_none() && self.ahead.scanned < self.reads.wanted_through;
+        let is_unscanned =
+            self.ahead.first().is_none() && self.ahead.lacks_due_through(self.reads.wanted_through);
         let others_wait =
             self.queues.count(&[List::First, List::Unread]) > 0 || self.can_open(context) || is_unscanned;
         let mut debt = self.retry_share.debt;

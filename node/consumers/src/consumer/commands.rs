@@ -47,6 +47,13 @@ impl Consumer {
     /// leases go on, so that no second worker gets their queues.
     pub(crate) fn configure(&mut self, now: Time, settings: Settings, context: &mut Context) {
         let before = std::mem::replace(&mut self.settings, settings);
+        let delay = self.settings.delay;
+        if delay != before.delay {
+            self.shortening
+                .take_if(|it| delay > before.delay || delay <= it.delay);
+            self.ahead.clear();
+            self.tally = None;
+        }
         if before.filter == self.settings.filter {
             return;
         }
@@ -74,12 +81,19 @@ impl Consumer {
     /// Returns the number of queues that it has given up.
     fn give_up_queues_outside_filter(&mut self, context: &Context) -> usize {
         let mut given_up = 0;
+        let position = self.ahead.position();
         for subject in self.queues.select(|_, _| true) {
             let is_outside = !filter::matches(&self.settings.filter, &subject);
             let closes = self.queues.edit(&subject, |queue| {
                 // The result of a refill that is in progress will be ignored, because it is of the old generation.
                 queue.is_reading = false;
                 if !is_outside {
+                    if queue.next > queue.last {
+                        // It may have been outside an earlier filter, while the position passed operations of its subject.
+                        queue.last = position;
+                        queue.read_through = position;
+                        queue.find_next();
+                    }
                     return false;
                 }
                 given_up += usize::from(queue.next <= queue.last);
@@ -134,6 +148,7 @@ impl Consumer {
             workers: std::mem::take(&mut self.workers),
             is_review_due: true,
             update: self.update.take(),
+            shortening: self.shortening.take(),
             last_pull: self.last_pull,
             served_since: self.served_since,
             ..Self::new(now, self.name.clone(), settings, position, context)
@@ -161,7 +176,7 @@ impl Consumer {
         let waits = |subject: &str, queue: &Queue| {
             let has_failed = match queue.state {
                 State::Parked | State::Waiting { .. } => true,
-                State::Ready { .. } => queue.failures > 0,
+                State::Ready { .. } | State::Scheduled { .. } => queue.failures > 0,
                 State::Leased { .. } => request.force,
                 State::Held { .. } => false,
             };
@@ -178,14 +193,14 @@ impl Consumer {
 
     /// Counts the next operation of a failing queue as done if it has one of these indexes. If the members no longer keep that operation,
     /// all operations of the queue that are gone are dropped with it. A running lease goes on without its operations. With `force`, it ends
-    /// instead, and its queue need not have failed. Returns the number of queues that have changed.
+    /// instead, and its queue need not have failed.
     pub(crate) fn drop_operations(
         &mut self,
         now: Time,
         command: u64,
         request: &v1::DropOperationsRequest,
         context: &Context,
-    ) -> Result<u32, Refusal> {
+    ) -> Result<v1::DropOperationsResponse, Refusal> {
         require(
             (1..=SELECTED_MAX).contains(&request.indexes.len()),
             "give 1 to 10,000 indexes",
@@ -203,10 +218,18 @@ impl Consumer {
         let selected = self
             .queues
             .select(|_, queue| has_operation(queue) || has_emptied_lease(queue));
+        let mut dropped = Vec::new();
         self.account_retries(now, context);
         for subject in &selected {
             let queue = self.queues.all().get(subject);
             let drops = queue.is_some_and(has_operation);
+            dropped.extend(queue.map(|queue| {
+                if drops {
+                    queue.next.0
+                } else {
+                    queue.shown_index().0
+                }
+            }));
             let keeps_lease = queue.is_some_and(Queue::is_leased) && !request.force;
             plant!(context.planted, DropEndsLease, let keeps_lease = false);
             if keeps_lease {
@@ -219,7 +242,11 @@ impl Consumer {
                 self.drop_next_operation(subject);
             }
         }
-        Ok(self.queues_commanded(now, &selected))
+        dropped.sort_unstable();
+        Ok(v1::DropOperationsResponse {
+            queues: self.queues_commanded(now, &selected),
+            indexes: dropped,
+        })
     }
 
     fn drop_next_operation(&mut self, subject: &Arc<str>) {
@@ -254,7 +281,7 @@ impl Consumer {
     }
 
     /// Notes that a command has changed these queues. Returns their number.
-    fn queues_commanded(&mut self, now: Time, subjects: &[Arc<str>]) -> u32 {
+    pub(super) fn queues_commanded(&mut self, now: Time, subjects: &[Arc<str>]) -> u32 {
         self.unstored.has_command |= !subjects.is_empty();
         // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
         self.activate(now);

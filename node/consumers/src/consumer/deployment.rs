@@ -3,17 +3,21 @@
 //! The update of a named worker only adds entries to the consumer's filter. The entries that it lacks are removed here, once no worker has
 //! had them for a while. So an old pod that restarts takes nothing away. Meanwhile, a queue that no present worker has in its filter is
 //! **unserved**: it stays open, but caches nothing, and no pull looks at it.
+//!
+//! A shorter delay waits like a removal, because the old pods must get nothing early.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_planted::plant;
-use raftlog_proto::v1::ConsumerFilter;
+use raftlog_proto::v1::{ConsumerFilter, DeclareConsumerRequest};
 use raftlog_time::Time;
 
 use super::Consumer;
+use super::workers::Worker;
+use crate::api::Refusal;
 use crate::settings::{Order, Settings};
-use crate::stored::Update;
+use crate::stored::{Shortening, Update};
 use crate::worker_name::WorkerName;
 use crate::{AT_ONCE, Context, POSITION_INTERVAL, filter};
 
@@ -61,16 +65,43 @@ impl Consumer {
         self.deadline = AT_ONCE;
     }
 
-    /// Notes that a worker has declared the consumer, with this filter if it has given one.
+    /// The consumer's delay after a declaration that has this one.
+    pub(crate) fn delay_after(
+        &self,
+        request: &DeclareConsumerRequest,
+        worker: &WorkerName,
+        declared: Duration,
+    ) -> Result<Duration, Refusal> {
+        let current = self.settings.delay;
+        let is_requested = self.shortening.as_ref().is_some_and(|it| it.delay == declared);
+        if declared >= current || (request.update && !worker.is_named()) {
+            Ok(declared)
+        } else if request.update || is_requested {
+            Ok(current)
+        } else {
+            Err(Refusal::LongerDelay(request.name.clone()))
+        }
+    }
+
+    /// Notes the delay of the latest update, after the consumer has taken its settings.
+    pub(crate) fn note_updated_delay(&mut self, worker: WorkerName, delay: Duration) {
+        self.shortening = (delay < self.settings.delay).then_some(Shortening { worker, delay });
+        self.unstored.concerns_workers = true;
+        self.deadline = AT_ONCE;
+    }
+
+    /// Notes that a worker has declared the consumer, with the filter and the delay that it has given.
     pub(crate) fn note_declaration(
         &mut self,
         now: Time,
         name: &WorkerName,
         filter: Option<Arc<ConsumerFilter>>,
+        delay: Option<Duration>,
     ) {
         // A declaration without a name may come from an administrator, which is no worker.
         if name.is_named() {
             self.note_worker(now, name, filter);
+            self.workers.see(now, name).delay = delay;
             // A worker that starts again under the same name numbers its pulls from 1, and has no hung handlers.
             self.workers.see(now, name).last_pull = 0;
             self.bars.lift_if(|bar| bar.worker == *name);
@@ -151,17 +182,52 @@ impl Consumer {
         })
     }
 
-    /// Returns the settings without the entries whose time is up, if there are such entries. It has to follow a review.
-    pub(crate) fn settings_without_old_entries(&self, now: Time, context: &Context) -> Option<Settings> {
-        let update = self.update.as_ref()?;
-        // The pod that has declared last is often the first that an autoscaler removes, so its siblings speak for it.
-        let mut siblings = self.workers.with_filter(&update.filter);
-        let is_updater_working =
-            self.is_working(&update.worker) || siblings.any(|name| self.is_working(name));
+    /// Returns other settings if the time of entries or of a longer delay is up. It has to follow a review.
+    pub(crate) fn settings_without_old_workers(&self, now: Time, context: &Context) -> Option<Settings> {
         // A new leader does not know which workers the leader before it has seen.
         let knows_workers = now >= self.served_since + ENTRY_STAYS_FOR;
         plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
-        if !is_updater_working || !knows_workers {
+        if !knows_workers {
+            return None;
+        }
+        let mut settings = self.settings.clone();
+        if let Some(filter) = self.narrower_filter(now) {
+            settings.filter = filter;
+        }
+        if let Some(delay) = self.shorter_delay(now) {
+            settings.delay = delay;
+        }
+        (settings != self.settings).then_some(settings)
+    }
+
+    /// The pod that has declared last is often the first that an autoscaler removes, so its siblings speak for it.
+    fn is_updater_working(&self, updater: &WorkerName, is_sibling: impl Fn(&Worker) -> bool) -> bool {
+        self.is_working(updater)
+            || self
+                .workers
+                .names_of(is_sibling)
+                .any(|name| self.is_working(name))
+    }
+
+    fn shorter_delay(&self, now: Time) -> Option<Duration> {
+        let shortening = self.shortening.as_ref()?;
+        if !self.is_updater_working(&shortening.worker, |worker| {
+            worker.delay == Some(shortening.delay)
+        }) {
+            return None;
+        }
+        let mut kept = shortening.delay;
+        for worker in self.workers.seen_since(before(now, ENTRY_STAYS_FOR)) {
+            kept = kept.max(worker.delay?);
+        }
+        (kept < self.settings.delay).then_some(kept)
+    }
+
+    fn narrower_filter(&self, now: Time) -> Option<Arc<ConsumerFilter>> {
+        let update = self.update.as_ref()?;
+        if !self.is_updater_working(&update.worker, |worker| {
+            worker.filter.as_ref() == Some(&update.filter)
+        }) {
             return None;
         }
         let current = &self.settings.filter;
@@ -174,9 +240,7 @@ impl Consumer {
         if filter::covers(&kept, current) {
             return None;
         }
-        let mut settings = self.settings.clone();
-        settings.filter = filter::checked(&kept).ok()?;
-        Some(settings)
+        filter::checked(&kept).ok()
     }
 
     /// Whether the worker holds a pull or a lease.

@@ -77,7 +77,7 @@ impl Consumer {
                 self.erasures.obeyed = through;
             }
             Found::Gone { first } => self.erasures.obeyed = first - 1,
-            Found::Count(_) | Found::Failed => return,
+            Found::Count(_) | Found::Due { .. } | Found::Failed => return,
         }
         self.unstored.concerns_workers = true;
     }
@@ -158,7 +158,10 @@ fn forgive(queue: &mut Queue, ready: State) {
     queue.lease = None;
     queue.clear_failures();
     queue.rewind();
-    if matches!(queue.state, State::Parked | State::Waiting { .. }) {
+    if matches!(
+        queue.state,
+        State::Parked | State::Waiting { .. } | State::Scheduled { .. }
+    ) {
         queue.state = ready;
     }
 }

@@ -60,7 +60,7 @@ impl Consumer {
     /// Begins or ends gathering.
     pub(super) fn review_gathering(&mut self, context: &Context) {
         let usual_budget = context.limits.cache_bytes;
-        let has_backlog = self.ahead.scanned < self.reads.wanted_through;
+        let has_backlog = self.ahead.lacks_due_through(self.reads.wanted_through);
         let is_drained = !has_backlog && self.cached_bytes() < usual_budget / SCAN_DIVISOR;
         self.gathering = match self.gathering {
             _ if is_drained || !self.is_active() => Gathering::Off,

@@ -42,6 +42,7 @@ impl Consumer {
         consumer.erasures.obeyed = stored.erasure;
         let update = stored.update.clone();
         consumer.update = update.filter(|update| filter::covers(&stored.settings.filter, &update.filter));
+        consumer.shortening.clone_from(&stored.shortening);
         // The first checkpoint deletes the stored leases.
         consumer.unstored.concerns_workers = !stored.leases.is_empty();
         consumer.stored = Some(stored);

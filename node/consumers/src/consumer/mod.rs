@@ -1,6 +1,6 @@
 //! One consumer. `reading` brings operations from the log and moves the position. `pulls` has the calls of workers wait, `choosing` leases
 //! queues to them, and `acks` ends the leases. `commands` changes the consumer for its owner, and `deployment` for workers with other
-//! filters. `status` describes the consumer, `checkpoint` stores it, and `loading` restores it.
+//! filters. `delay` holds operations back. `status` and `subject` describe the consumer, `checkpoint` stores it, and `loading` restores it.
 //!
 //! An operation moves from the log into `ahead`, from there into the cache of its `queue` when the position passes it, and then into a lease.
 
@@ -11,6 +11,7 @@ mod budget;
 mod checkpoint;
 mod choosing;
 mod commands;
+mod delay;
 mod deployment;
 mod erasure;
 mod gathering;
@@ -20,8 +21,11 @@ mod pulls;
 mod queue;
 mod queues;
 mod reading;
+mod redelivery;
 mod status;
+mod subject;
 mod suspects;
+mod tally;
 mod tokens;
 mod workers;
 
@@ -36,7 +40,7 @@ use raftlog_time::{Time, UnixMicros};
 use crate::api::{CallId, Effect, Refusal};
 use crate::read::{Generation, Purpose, Read, Selection};
 use crate::settings::Settings;
-use crate::stored::{Stored, Update};
+use crate::stored::{Shortening, Stored, Update};
 use crate::{AT_ONCE, Context};
 use ahead::Ahead;
 use bars::Bars;
@@ -49,9 +53,10 @@ use pulls::Pull;
 use queue::Queue;
 use queues::{List, Queues};
 use reading::{Reads, WhenFull};
-use status::Tally;
 pub(crate) use status::check_listing;
+pub(crate) use subject::Search;
 use suspects::Reservation;
+use tally::Tally;
 use tokens::Tokens;
 use workers::Workers;
 
@@ -78,6 +83,8 @@ pub(crate) struct Consumer {
     is_review_due: bool,
     /// The latest update, if it lacks entries that the filter still has.
     update: Option<Update>,
+    /// The latest update, if it has a shorter delay than the settings.
+    shortening: Option<Shortening>,
     bars: Bars,
     erasures: Erasures,
     /// By the subject of the suspect.
@@ -138,6 +145,7 @@ impl Consumer {
             served: Vec::new(),
             is_review_due: false,
             update: None,
+            shortening: None,
             bars: Bars::default(),
             erasures: Erasures {
                 obeyed: context.last_erasure,
@@ -172,8 +180,12 @@ impl Consumer {
         !self.pulls.is_empty()
     }
 
+    fn gives_leases(&self) -> bool {
+        self.held_by.is_none() && !self.settings.is_paused
+    }
+
     pub(crate) fn cached_bytes(&self) -> usize {
-        self.ahead.bytes + self.queues.cached_bytes()
+        self.ahead.bytes + self.ahead.scheduled_bytes + self.queues.cached_bytes()
     }
 
     /// Discards the matches that an inactive consumer has scanned. The log may have dropped them since, and only a new scan can tell.
@@ -231,6 +243,7 @@ impl Consumer {
             self.ahead.clear();
             self.empty_caches_of_queues();
         }
+        self.release_due(context);
         self.review_gathering(context);
         if self.is_review_due {
             self.review_workers(now);

@@ -114,6 +114,9 @@ impl Consumer {
         }
         let filter = given_filter.or_else(|| known?.filter.clone());
         self.note_worker(now, &worker, filter.clone());
+        if let Some(delay) = request.delay_milliseconds.filter(|_| worker.is_named()) {
+            self.workers.see(now, &worker).delay = Some(Duration::from_millis(delay));
+        }
         self.activate(now);
         if request.number > 0 {
             self.workers.see(now, &worker).last_pull = request.number;
@@ -184,7 +187,7 @@ impl Consumer {
         // The filters for which a pull has found nothing. `None` stands for the consumer's own.
         let mut exhausted = Vec::new();
         let mut at = 0;
-        while let Some(pull) = self.pulls.get(at).filter(|_| self.held_by.is_none()) {
+        while let Some(pull) = self.pulls.get(at).filter(|_| self.gives_leases()) {
             let is_exhausted = exhausted.contains(&None) || exhausted.contains(&pull.filter);
             if is_exhausted {
                 at += 1;
@@ -236,7 +239,7 @@ impl Consumer {
         let awaited = pulls.find_map(|pull| {
             unread().find(|subject| self.may_take_subject(pull, subject) && !is_suspect(subject))
         });
-        awaited.filter(|_| self.held_by.is_none()).cloned()
+        awaited.filter(|_| self.gives_leases()).cloned()
     }
 
     fn end_expired_pulls(&mut self, now: Time, context: &mut Context) {
@@ -266,7 +269,7 @@ impl Consumer {
 
     /// Whether reads may still bring operations that were committed before the pull arrived.
     fn is_reading_for(&self, pull: &Pull) -> bool {
-        self.is_refilling() || (self.ahead.scanned < pull.commit && self.reads.gap.is_none())
+        self.is_refilling() || (self.ahead.lacks_due_through(pull.commit) && self.reads.gap.is_none())
     }
 
     /// Returns the refusal for pulls if the position cannot move, because no member keeps the operations after it.

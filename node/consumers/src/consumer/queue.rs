@@ -15,6 +15,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
 use super::lease::{Lease, Terms};
+use crate::worker_name::WorkerName;
 
 /// A queue is a [suspect](super::suspects) after this many expiries in a row.
 const SUSPECT_EXPIRIES: u8 = 2;
@@ -33,8 +34,12 @@ impl Cached {
         OperationIndex(self.operation.index)
     }
 
+    pub(super) fn time(&self) -> UnixMicros {
+        UnixMicros(self.operation.time_micros)
+    }
+
     fn index_and_time(&self) -> (OperationIndex, UnixMicros) {
-        (self.index(), UnixMicros(self.operation.time_micros))
+        (self.index(), self.time())
     }
 }
 
@@ -46,6 +51,8 @@ pub(super) enum State {
     Leased { until: Time },
     /// The queue becomes ready at this time: after the backoff of a failure, or to look again for operations that are gone.
     Waiting { until: Time },
+    /// The queue becomes ready when its next operation, which has this time, is due.
+    Scheduled { time: UnixMicros },
     /// The queue gets no lease until its owner retries it or drops its operation.
     Parked,
     /// The queue becomes ready when the command with this number is committed.
@@ -87,6 +94,8 @@ pub(super) struct Queue {
     pub(super) long_wait_until: Option<UnixMicros>,
     /// Why the last attempt has failed, or what holds its worker up.
     pub(super) error: String,
+    /// The worker of the last failed attempt, if that was in this epoch.
+    pub(super) failed_worker: Option<WorkerName>,
     /// No worker has had a later operation of the queue, so the error quotes none.
     pub(super) leased_through: OperationIndex,
     /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
@@ -119,6 +128,7 @@ impl Queue {
             expiries: 0,
             long_wait_until: None,
             error: String::new(),
+            failed_worker: None,
             leased_through: OperationIndex(0),
             single_through: OperationIndex(0),
             gone: None,
@@ -247,6 +257,7 @@ impl Queue {
         self.expiries = 0;
         self.long_wait_until = None;
         self.error = String::new();
+        self.failed_worker = None;
     }
 
     /// Updates `next` and `time` after the lease, the cache or `read_through` has changed.
@@ -294,6 +305,7 @@ impl Queue {
         let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
         self.single_through = self.single_through.max(last);
         self.failures = self.failures.saturating_add(1);
+        self.failed_worker = Some(lease.terms.worker.clone());
         lease.has_failed = true;
         true
     }

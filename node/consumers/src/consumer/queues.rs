@@ -33,6 +33,8 @@ pub(super) enum List {
     LeasedRetry,
     /// The queue is in [`State::Waiting`].
     Waiting,
+    /// The queue is in [`State::Scheduled`].
+    Scheduled,
     /// The queue is in [`State::Held`]. This variant has to be the last, because it determines the number of lists.
     Held,
 }
@@ -75,6 +77,7 @@ impl Summary {
             (State::Leased { until }, false) => Some((List::LeasedFirst, until.0)),
             (State::Leased { until }, true) => Some((List::LeasedRetry, until.0)),
             (State::Waiting { until }, _) => Some((List::Waiting, until.0)),
+            (State::Scheduled { time }, _) => Some((List::Scheduled, time.0)),
             (State::Held { command }, _) => Some((List::Held, command)),
             (State::Parked, _) => None,
         };

@@ -17,6 +17,7 @@ use raftlog_time::{Time, UnixMicros};
 use super::Consumer;
 use super::budget::{
     ONE_QUEUE_DIVISOR, PASSED_DIVISOR, READ_BYTES_MAX, REFILL_ALL_DIVISOR, RETRIES_DIVISOR, SCAN_DIVISOR,
+    SCHEDULED_BYTES,
 };
 use super::queue::{Cached, Queue, State};
 use super::queues::List;
@@ -41,7 +42,7 @@ const USEFUL_REFILL_DIVISOR: usize = 8;
 /// A scan that waits for a match is replaced if the size that is wanted now differs from its own by more than this factor.
 const SCAN_RESIZE_FACTOR: usize = 2;
 /// A read ends once it has its size, so a read of this size returns one operation.
-const ONE_OPERATION_BYTES: usize = 1;
+pub(super) const ONE_OPERATION_BYTES: usize = 1;
 
 /// Where a match is kept when the position passes it.
 #[derive(Debug, Clone, Copy)]
@@ -219,6 +220,9 @@ impl Consumer {
 
     /// Begins a scan if more matches are wanted, and no suitable scan is in progress.
     fn scan(&mut self, now: Time, budget: usize, context: &mut Context) {
+        if self.ahead.first_scheduled().is_some() {
+            return;
+        }
         let is_active = self.is_active();
         let is_wanted = if is_active {
             self.ahead.bytes <= self.look_ahead(budget)
@@ -226,7 +230,12 @@ impl Consumer {
             self.ahead.first().is_none() && now >= self.reads.idle_until
         };
         let bytes = if is_active {
-            (budget / SCAN_DIVISOR).min(READ_BYTES_MAX)
+            let bytes_max = if self.ahead.is_at_schedule {
+                SCHEDULED_BYTES
+            } else {
+                READ_BYTES_MAX
+            };
+            (budget / SCAN_DIVISOR).min(bytes_max)
         } else {
             IDLE_SCAN_BYTES
         };
@@ -338,7 +347,8 @@ impl Consumer {
             Purpose::Refill(subject) => self.refilled(now, subject, read.from, found),
             Purpose::RefillAll => self.refilled_all(read.from, found),
             Purpose::Erasures => self.erasures_read(now, found),
-            Purpose::Count(_) => self.counted(read, &found),
+            Purpose::Count(number) | Purpose::CountDue(number, _) => self.counted(*number, read, &found),
+            Purpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
         }
     }
 
@@ -347,26 +357,30 @@ impl Consumer {
         if self.reads.scan.take_if(|scan| scan == read).is_none() || read.from != self.ahead.scanned + 1 {
             return;
         }
+        let due_through = self.due_through(context);
         match found {
             Found::Operations { operations, through } => {
                 if !operations.is_empty() {
                     self.reads.idle_until = now + IDLE_INTERVAL;
                 }
                 self.reads.gap = None;
-                self.ahead.extend(operations, through, &self.settings);
+                self.ahead
+                    .extend(operations, through, due_through, &self.settings);
             }
             Found::Gone { first } => {
                 plant!(
                     context.planted,
                     GoneSkipped,
-                    return self.ahead.extend(Vec::new(), first - 1, &self.settings)
+                    return self
+                        .ahead
+                        .extend(Vec::new(), first - 1, due_through, &self.settings)
                 );
                 self.reads.gap = Some(Gap {
                     first_kept: first,
                     look_again: now + IDLE_INTERVAL,
                 });
             }
-            Found::Count(_) | Found::Failed => {}
+            Found::Count(_) | Found::Due { .. } | Found::Failed => {}
         }
     }
 
@@ -397,7 +411,7 @@ impl Consumer {
                         until: now + IDLE_INTERVAL,
                     };
                 }
-                Found::Gone { .. } | Found::Count(_) | Found::Failed => {}
+                Found::Gone { .. } | Found::Count(_) | Found::Due { .. } | Found::Failed => {}
             }
         });
     }
@@ -454,7 +468,7 @@ fn check_next_operation(queue: &mut Queue, found: &Found, ready: State) {
     let still_matches = match found {
         Found::Operations { operations, .. } => operations.first().is_some_and(|it| it.index == queue.next.0),
         Found::Gone { .. } => true,
-        Found::Count(_) | Found::Failed => return,
+        Found::Count(_) | Found::Due { .. } | Found::Failed => return,
     };
     queue.is_unchecked = false;
     // An expired lease may have other operations that no longer match.

@@ -1,15 +1,14 @@
-//! The status and the queues of a consumer, for clients. Pending operations are counted only when somebody asks.
+//! The status and the queues of a consumer, for clients.
 
 use std::sync::Arc;
 
 use raftlog_proto::v1::{self, ConsumerStall, QueueState};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 use super::Consumer;
-use super::queue::{Queue, Size, State};
-use crate::api::{Effect, Refusal, require};
-use crate::read::{Found, Purpose, Read};
+use super::queue::{Queue, State};
+use crate::api::{Refusal, require};
 use crate::settings::{Order, milliseconds};
 use crate::worker_name::WorkerName;
 use crate::{AT_ONCE, Context};
@@ -18,30 +17,6 @@ const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;
 /// A list of queues ends after this many bytes of subjects, errors and names.
 const LIST_BYTES_MAX: usize = 2 << 20;
-
-/// A running count of pending operations. It begins with the operations that were pending when it was created, adds later matches, and
-/// subtracts the operations that were done since. So each operation is counted once, however often clients ask.
-#[derive(Debug)]
-pub(super) struct Tally {
-    /// Tells the results of this tally's reads from those of an earlier tally.
-    number: u64,
-    /// The queues that were open at the beginning, and whose operations still have to be counted in the log. Each has its subject, and its
-    /// first and last index.
-    uncounted: Vec<(Arc<str>, OperationIndex, OperationIndex)>,
-    /// The number of operations in the other queues that were open at the beginning.
-    in_queues: u64,
-    /// The value of [`Consumer::done`] at the beginning.
-    done_before: u64,
-    /// The number of matches that the position had passed at the beginning.
-    passed_before: u64,
-    /// The value that [`Ahead::seen`](super::Ahead::seen) will have once the scan has reached `through`.
-    seen: u64,
-    /// The matches up to this index are counted.
-    through: OperationIndex,
-    /// A client has asked for the count up to this index.
-    wanted: OperationIndex,
-    is_reading: bool,
-}
 
 /// Checks a request for queues.
 pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Refusal> {
@@ -52,11 +27,11 @@ pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Refus
     require(request.limit as usize <= LISTED_MAX, "limit is at most 10,000")
 }
 
-fn state_of(queue: &Queue) -> QueueState {
+pub(super) fn state_of(queue: &Queue) -> QueueState {
     match queue.state {
         State::Leased { .. } => QueueState::Leased,
         State::Parked => QueueState::Parked,
-        State::Waiting { .. } => QueueState::Waiting,
+        State::Waiting { .. } | State::Scheduled { .. } => QueueState::Waiting,
         State::Ready { .. } | State::Held { .. } if queue.gone.is_some() => QueueState::Waiting,
         State::Ready { .. } | State::Held { .. } => QueueState::Ready,
     }
@@ -69,123 +44,23 @@ impl Consumer {
         self.reads.idle_until = AT_ONCE;
         self.deadline = AT_ONCE;
         self.forget_idle_scan();
-        // Without open queues, all that the position has passed is done. A tally that disagrees has counted stubs.
-        let passed = self.ahead.seen - self.ahead.count();
-        let disagrees = |tally: &mut Tally| {
-            tally.in_queues + passed - tally.passed_before > self.done - tally.done_before
-        };
-        if self.queues.all().is_empty() {
-            self.tally.take_if(disagrees);
-        }
-        let mut tally = self.tally.take().unwrap_or_else(|| self.new_tally());
-        tally.wanted = tally.wanted.max(commit);
-        self.tally = Some(tally);
-    }
-
-    /// Begins a tally, and with it the sizes of the queues.
-    fn new_tally(&mut self) -> Tally {
-        self.last_tally += 1;
-        let mut uncounted = Vec::new();
-        let mut in_queues = 0;
-        for subject in self.queues.select(|_, _| true) {
-            self.queues.edit(&subject, |queue| {
-                let count = queue.count().map(|count| count as u64);
-                match count {
-                    Some(count) => in_queues += count,
-                    None => uncounted.push((Arc::clone(&subject), queue.next, queue.last)),
-                }
-                queue.size = Size {
-                    count: count.unwrap_or(0).cast_signed(),
-                    is_partial: count.is_none(),
-                };
-            });
-        }
-        Tally {
-            number: self.last_tally,
-            uncounted,
-            in_queues,
-            done_before: self.done,
-            passed_before: self.ahead.seen - self.ahead.count(),
-            seen: self.ahead.seen,
-            through: self.ahead.scanned,
-            wanted: OperationIndex(0),
-            is_reading: false,
-        }
+        self.want_tally(commit);
     }
 
     /// Whether waiting would not improve the status.
-    pub(crate) fn is_status_ready(&self, commit: OperationIndex) -> bool {
+    pub(crate) fn is_status_ready(&self, commit: OperationIndex, context: &Context) -> bool {
         let is_scanned =
             self.ahead.scanned >= commit || self.ahead.first().is_some() || !self.reads.is_scanning();
         let awaits_queues = self.is_refilling() || self.queue_to_check().is_some();
-        is_scanned
-            && (self.tally.is_none() || self.pending(commit).is_some())
-            && !(self.is_active() && awaits_queues)
-    }
-
-    /// Begins the next read of the tally: first one for each uncounted queue, and then one for the matches that were not scanned.
-    pub(super) fn continue_tally(&mut self, context: &mut Context) {
-        let Some(tally) = self.tally.as_mut().filter(|tally| !tally.is_reading) else {
-            return;
-        };
-        if self.ahead.scanned >= tally.through {
-            tally.seen = self.ahead.seen;
-            tally.through = self.ahead.scanned;
-        }
-        let (selection, from, to) = match tally.uncounted.last() {
-            Some((subject, first, last)) => (self.settings.selection_of(subject), *first, *last),
-            // A scan that is in progress counts the matches too, so the tally waits for it.
-            None if tally.through >= tally.wanted || self.reads.is_scanning() => return,
-            None => (self.settings.selection(), tally.through + 1, tally.wanted),
-        };
-        tally.is_reading = true;
-        let purpose = Purpose::Count(tally.number);
-        context
-            .effects
-            .push(Effect::Read(self.read_of(purpose, selection, from, Some(to), 0)));
-    }
-
-    /// Takes the result of a read of the tally. If the read has failed, the tally is discarded.
-    pub(super) fn counted(&mut self, read: &Read, found: &Found) {
-        let Some(tally) = self
-            .tally
-            .as_mut()
-            .filter(|tally| read.purpose == Purpose::Count(tally.number))
-        else {
-            return;
-        };
-        tally.is_reading = false;
-        match (found, tally.uncounted.pop(), read.to) {
-            (Found::Count(count), Some((subject, ..)), _) => {
-                tally.in_queues += count;
-                self.queues.edit(&subject, |queue| {
-                    // A queue that was closed and opened again meanwhile knows its size.
-                    if std::mem::take(&mut queue.size.is_partial) {
-                        queue.size.count += count.cast_signed();
-                    }
-                });
-            }
-            (Found::Count(count), None, Some(to)) => {
-                tally.seen += count;
-                tally.through = to;
-            }
-            _ => self.tally = None,
-        }
-    }
-
-    /// The number of operations that are not done, if the tally has counted those up to `commit`.
-    fn pending(&self, commit: OperationIndex) -> Option<u64> {
-        let tally = self.tally.as_ref().filter(|tally| tally.uncounted.is_empty())?;
-        // Either the tally's own reads or the scans may have got further.
-        let (through, seen) = (tally.through, tally.seen).max((self.ahead.scanned, self.ahead.seen));
-        let all = tally.in_queues + seen - tally.passed_before;
-        all.checked_sub(self.done - tally.done_before)
-            .filter(|_| through >= commit)
+        is_scanned && self.is_tally_ready(commit, context) && !(self.is_active() && awaits_queues)
     }
 
     /// The number of pending operations that are not in parked queues. The matches after the position count even if their queues are
     /// parked, until the position has passed them.
     fn unparked(&self, pending: u64) -> u64 {
+        if self.settings.is_paused {
+            return 0;
+        }
         let mut parked = self
             .queues
             .all()
@@ -238,11 +113,35 @@ impl Consumer {
         }
     }
 
+    /// The index and the time of the oldest operation in the open queues that meet a condition.
+    fn oldest_in_queues(&self, condition: impl Fn(&Queue) -> bool) -> Option<(OperationIndex, UnixMicros)> {
+        let queues = self
+            .queues
+            .all()
+            .values()
+            .filter(|queue| queue.next <= queue.last && condition(queue));
+        queues.map(|queue| (queue.next, queue.time)).min()
+    }
+
+    fn oldest_pending(&self, context: &Context) -> Option<(OperationIndex, UnixMicros)> {
+        let in_queues = self.oldest_in_queues(|queue| !self.is_scheduled(queue, context));
+        let ahead = self.ahead.first().map(|first| (first.index(), first.time()));
+        // The time of an operation that is gone is unknown, which the status shows as 0.
+        let gone = self
+            .out_of_range()
+            .map(|_| (self.ahead.position() + 1, UnixMicros(0)));
+        in_queues.or(ahead).or(gone)
+    }
+
     /// Returns the settings and the status, as clients get them.
     pub(crate) fn describe(&self, now: Time, commit: OperationIndex, context: &Context) -> v1::Consumer {
+        let counts = self.counts(commit, context);
         let mut status = v1::ConsumerStatus {
             position: self.ahead.position().0,
-            pending: self.pending(commit),
+            pending: counts.map(|counts| counts.pending),
+            scheduled: counts.map(|counts| counts.scheduled),
+            paused: self.settings.is_paused,
+            requested_delay_milliseconds: self.shortening.as_ref().map(|it| milliseconds(it.delay)),
             last_pull_time_micros: self.last_pull.0,
             waiting_pulls: u32::try_from(self.pulls.len()).unwrap_or(u32::MAX),
             served_milliseconds: milliseconds(now - self.served_since),
@@ -264,19 +163,14 @@ impl Consumer {
             status.next_kept_index = first.0;
         }
         let is_out_of_range = self.out_of_range().is_some();
-        let in_queues = queues()
-            .filter(|queue| queue.next <= queue.last)
-            .map(|queue| (queue.next.0, queue.time.0))
-            .min();
-        let ahead = self
-            .ahead
-            .first()
-            .map(|first| (first.operation.index, first.operation.time_micros));
-        // The time of an operation that is gone is unknown, which the status shows as 0.
-        let gone = is_out_of_range.then_some((status.position + 1, 0));
-        if let Some((index, time)) = in_queues.or(ahead).or(gone) {
-            status.oldest_pending_index = index;
-            status.oldest_pending_time_micros = time;
+        if let Some((index, time)) = self.oldest_pending(context) {
+            status.oldest_pending_index = index.0;
+            status.oldest_pending_time_micros = self.due_time(time).0;
+        }
+        let scheduled_in_queues = self.oldest_in_queues(|queue| self.is_scheduled(queue, context));
+        if let Some((index, time)) = scheduled_in_queues.or(self.ahead.first_scheduled()) {
+            status.next_scheduled_index = index.0;
+            status.next_due_time_micros = self.due_time(time).0;
         }
         if is_out_of_range || queues().any(|queue| queue.gone.is_some()) {
             status.set_stalled(ConsumerStall::OutOfRange);
@@ -288,6 +182,7 @@ impl Consumer {
             settings: Some(self.settings.to_wire()),
             status: Some(status),
             causes: Some(self.causes()),
+            queue: None,
         }
     }
 

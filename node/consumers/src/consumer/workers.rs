@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message as _;
 use raftlog_proto::v1::ConsumerFilter;
@@ -18,6 +19,8 @@ const FILTERS_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Worker {
     /// `None` if it has declared no filter, or has no name. It then takes whatever the consumer has.
     pub(super) filter: Option<Arc<ConsumerFilter>>,
+    /// `None` if it has declared no delay, or has no name. It then relies on the delay that the consumer has.
+    pub(super) delay: Option<Duration>,
     /// When it last declared, or was known to hold a pull or a lease.
     pub(super) seen: Time,
     /// The highest number of its pulls.
@@ -46,10 +49,10 @@ impl Workers {
         self.by_name.values().filter(move |worker| worker.seen >= time)
     }
 
-    /// The names of the workers that have just this filter.
-    pub(super) fn with_filter(&self, filter: &ConsumerFilter) -> impl Iterator<Item = &WorkerName> {
+    /// The names of the workers that meet a condition.
+    pub(super) fn names_of(&self, condition: impl Fn(&Worker) -> bool) -> impl Iterator<Item = &WorkerName> {
         let workers = self.by_name.iter();
-        workers.filter_map(move |(name, worker)| (worker.filter.as_deref() == Some(filter)).then_some(name))
+        workers.filter_map(move |(name, worker)| condition(worker).then_some(name))
     }
 
     /// Notes that a worker is there, and returns it.

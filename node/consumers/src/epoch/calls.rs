@@ -2,21 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftlog_application::table::GROUPS_MAX;
+use raftlog_planted::plant;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
+use super::subject::SubjectView;
 use super::views::View;
 use super::{CallKind, Epoch};
-use crate::api::{Call, CallId, Intake, Refusal, Request, Response, require, start_of};
+use crate::api::{Call, CallId, Intake, Refusal, Request, Response, changed_consumer, require, start_of};
 use crate::consumer::{Consumer, check_listing};
 use crate::owner;
 use crate::settings::{Settings, check_name};
 use crate::worker_name::WorkerName;
-use crate::{Context, access};
+use crate::{Context, access, filter};
 
 /// Maximum number of consumers of an owner without the permission `admin`.
 const OWNED_MAX: usize = 32;
@@ -79,21 +82,9 @@ fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
 
 /// Refuses settings that version 0.3.0 would drop, unless the feature level rules that version out.
 fn check_level(settings: &Settings, context: &Context) -> Result<(), Refusal> {
-    if settings.attempt_timeout.is_some() && !context.has_level_5() {
-        return Err(Refusal::FeatureUnavailable);
-    }
-    Ok(())
-}
-
-/// The name of the consumer that a request may change, if the request is a command.
-fn changed_consumer(request: &Request) -> Option<&String> {
-    match request {
-        Request::Declare(v1::DeclareConsumerRequest { name, .. })
-        | Request::Delete(v1::DeleteConsumerRequest { name })
-        | Request::Retry(v1::RetryQueuesRequest { name, .. })
-        | Request::Drop(v1::DropOperationsRequest { name, .. })
-        | Request::Reset(v1::ResetConsumerRequest { name, .. }) => Some(name),
-        _ => None,
+    match settings.feature_of_level_5() {
+        Some(feature) if !context.has_level_5() => Err(Refusal::FeatureUnavailable(feature)),
+        _ => Ok(()),
     }
 }
 
@@ -157,7 +148,21 @@ impl Epoch {
             }
             Request::Declare(request) => self.declare(now, request, call, context)?,
             Request::Get(request) => Next::AwaitView(View::One(request.name.clone())),
-            Request::List(_) => Next::AwaitView(View::All),
+            Request::List(v1::ListConsumersRequest { subject: None }) => Next::AwaitView(View::All),
+            Request::List(v1::ListConsumersRequest {
+                subject: Some(subject),
+            }) => {
+                filter::check_queue_name(subject)?;
+                Next::AwaitView(View::Subject(Box::new(SubjectView::new(subject))))
+            }
+            Request::Pause(request) => {
+                self.change_settings(now, caller, &request.name, |it| it.is_paused = true, context)?;
+                Next::AwaitView(View::Paused(request.name.clone()))
+            }
+            Request::Resume(request) => {
+                self.change_settings(now, caller, &request.name, |it| it.is_paused = false, context)?;
+                Next::AwaitView(View::Resumed(request.name.clone()))
+            }
             Request::Queues(request) => {
                 check_listing(request)?;
                 Next::AwaitView(View::Queues(request.clone()))
@@ -177,18 +182,20 @@ impl Epoch {
             Request::Retry(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
                 let queues = consumer.retry(now, command?, request, context)?;
-                if queues > 0 {
-                    self.last_command += 1;
-                }
-                Next::AwaitCommit(Box::new(Response::Retry(v1::RetryQueuesResponse { queues })))
+                self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
             }
             Request::Drop(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                let queues = consumer.drop_operations(now, command?, request, context)?;
-                if queues > 0 {
-                    self.last_command += 1;
+                let response = consumer.drop_operations(now, command?, request, context)?;
+                self.queues_changed(response.queues, Response::Drop(response))
+            }
+            Request::Redeliver(request) => {
+                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                if let Some(Err(refusal)) = &call.start {
+                    return Err(refusal.clone());
                 }
-                Next::AwaitCommit(Box::new(Response::Drop(v1::DropOperationsResponse { queues })))
+                let queues = consumer.redeliver(now, command?, request, context)?;
+                self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
@@ -204,6 +211,36 @@ impl Epoch {
             }
             Request::Acknowledge(_) => unreachable!("it was handled above"),
         })
+    }
+
+    /// Ends a call that has changed this many queues. It is a command only if there are any.
+    fn queues_changed(&mut self, queues: u32, response: Response) -> Next {
+        if queues > 0 {
+            self.last_command += 1;
+        }
+        Next::AwaitCommit(Box::new(response))
+    }
+
+    /// Changes the settings of a consumer. That is a command only if they differ afterwards.
+    fn change_settings(
+        &mut self,
+        now: Time,
+        caller: &ConsumerCaller,
+        name: &str,
+        change: fn(&mut Settings),
+        context: &mut Context,
+    ) -> Result<(), Refusal> {
+        let command = self.next_command();
+        let consumer = usable(&mut self.consumers, caller, name)?;
+        let mut settings = consumer.settings.clone();
+        change(&mut settings);
+        check_level(&settings, context)?;
+        if settings != consumer.settings {
+            self.last_command = command?;
+            consumer.configure(now, settings, context);
+            consumer.hold(self.last_command);
+        }
+        Ok(())
     }
 
     /// Returns the number of the next command, or a refusal if the log has no room for a checkpoint. It does not use up the number: the
@@ -235,6 +272,7 @@ impl Epoch {
             existing => existing?,
         };
         let mut settings = access::declared(caller, &consumer.settings, &given)?;
+        plant!(context.planted, DeclarationResumes, settings.is_paused = false);
         check_level(&settings, context)?;
         if settings.order != consumer.settings.order {
             return Err(Refusal::OtherOrder(name.clone()));
@@ -247,6 +285,10 @@ impl Epoch {
             }
             _ => Arc::clone(&consumer.settings.filter),
         };
+        let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
+        if let Some(declared) = declared_delay {
+            settings.delay = consumer.delay_after(request, &worker, declared)?;
+        }
         if settings != consumer.settings {
             self.last_command = command?;
             if settings.owner != consumer.settings.owner || settings.filter != consumer.settings.filter {
@@ -256,7 +298,10 @@ impl Epoch {
             consumer.configure(now, settings, context);
             consumer.hold(self.last_command);
         }
-        consumer.note_declaration(now, &worker, declared_filter.clone());
+        consumer.note_declaration(now, &worker, declared_filter.clone(), declared_delay);
+        if let Some(declared) = declared_delay.filter(|_| request.update) {
+            consumer.note_updated_delay(worker.clone(), declared);
+        }
         if let Some(declared) = declared_filter.filter(|_| request.update) {
             consumer.note_update(worker, declared);
         }
@@ -296,7 +341,8 @@ impl Epoch {
         self.deleted.remove(name);
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         let mut consumer = Consumer::new(now, name.into(), settings, position, context);
-        consumer.note_declaration(now, worker, declared_filter);
+        let declared_delay = given.delay_milliseconds.map(Duration::from_millis);
+        consumer.note_declaration(now, worker, declared_filter, declared_delay);
         consumer.hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
         Ok(Next::AwaitView(View::Declared {

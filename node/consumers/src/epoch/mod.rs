@@ -4,6 +4,7 @@
 //! effect of a command is held until then, so no client learns of a state that a change of leader could undo.
 
 mod calls;
+mod subject;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +19,7 @@ use replicate_log::Checkpoint;
 
 use crate::api::{CallId, Effect, Refusal, Response};
 use crate::consumer::Consumer;
-use crate::read::{Found, Read};
+use crate::read::{Found, Purpose, Read};
 use crate::{AT_ONCE, CHECKPOINT_INTERVAL, Context, POSITION_INTERVAL, stored};
 use views::Viewer;
 
@@ -210,6 +211,12 @@ impl Epoch {
         self.prepare_views_again();
     }
 
+    pub(crate) fn time_reported(&mut self, context: &Context) {
+        for consumer in self.consumers.values_mut() {
+            consumer.time_reported(context);
+        }
+    }
+
     pub(crate) fn cancel(&mut self, id: CallId) {
         for consumer in self.consumers.values_mut() {
             consumer.cancel(id);
@@ -217,7 +224,9 @@ impl Epoch {
     }
 
     pub(crate) fn found(&mut self, now: Time, read: &Read, found: Found, context: &Context) {
-        if let Some(consumer) = self.consumers.get_mut(&read.consumer) {
+        if let Purpose::Subject(call) = read.purpose {
+            self.found_for_viewer(call, read, found);
+        } else if let Some(consumer) = self.consumers.get_mut(&read.consumer) {
             consumer.found(now, read, found, context);
         }
     }
@@ -233,7 +242,7 @@ impl Epoch {
                 consumer.review_workers(now);
             }
             if self.is_serving() && !self.is_full {
-                self.remove_old_entries(now, context);
+                self.complete_updates(now, context);
             }
         }
         let budgets = self.budgets(context);
@@ -278,10 +287,10 @@ impl Epoch {
         Budgets { usual, gathering }
     }
 
-    /// Removes the entries of filters that no worker has had for long. That is a command, like the update that has asked for it.
-    fn remove_old_entries(&mut self, now: Time, context: &mut Context) {
+    /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
+    fn complete_updates(&mut self, now: Time, context: &mut Context) {
         for (name, consumer) in &mut self.consumers {
-            if let Some(settings) = consumer.settings_without_old_entries(now, context) {
+            if let Some(settings) = consumer.settings_without_old_workers(now, context) {
                 self.last_command += 1;
                 self.uncommitted_commands
                     .insert(name.to_string(), self.last_command);

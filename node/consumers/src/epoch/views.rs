@@ -7,22 +7,29 @@ use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
+use super::subject::SubjectView;
 use super::{CallKind, Epoch};
 use crate::api::{Call, CallId, Refusal, Response};
 use crate::consumer::Consumer;
+use crate::read::{Found, Read};
 use crate::settings::check_name;
-use crate::{Context, access};
+use crate::{Context, access, filter};
 
 /// After this time, a status is answered with what is known. The count goes on for the next call.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// A question about a subject has no answer without its reads, so it waits this much longer for those.
+const SEARCH_WAIT: Duration = Duration::from_secs(5);
 
 /// The view that a call asks for, with the name of the consumer.
 #[derive(Debug)]
 pub(super) enum View {
     Declared { name: String, created: bool },
     Reset(String),
+    Paused(String),
+    Resumed(String),
     One(String),
     All,
+    Subject(Box<SubjectView>),
     Queues(v1::ListQueuesRequest),
 }
 
@@ -31,7 +38,9 @@ pub(super) enum View {
 pub(super) struct Viewer {
     pub(super) id: CallId,
     pub(super) kind: CallKind,
-    /// It is answered at this time at the latest.
+    /// It waits for an exact status until this time.
+    status_until: Time,
+    /// The next time at which it may have to be answered.
     pub(super) until: Time,
     view: View,
     caller: ConsumerCaller,
@@ -45,15 +54,20 @@ impl Viewer {
         match &self.view {
             View::Declared { name, .. }
             | View::Reset(name)
+            | View::Paused(name)
+            | View::Resumed(name)
             | View::One(name)
             | View::Queues(v1::ListQueuesRequest { name, .. }) => Some(name),
-            View::All => None,
+            View::All | View::Subject(_) => None,
         }
     }
 
     /// Whether the answer has the status of this consumer.
     fn shows(&self, name: &str, consumer: &Consumer) -> bool {
-        let is_asked_for = self.name().is_none_or(|own| own == name);
+        let is_asked_for = match &self.view {
+            View::Subject(view) => filter::matches(&consumer.settings.filter, &view.subject),
+            _ => self.name().is_none_or(|own| own == name),
+        };
         is_asked_for && access::may_view(&self.caller, &consumer.settings).is_ok()
     }
 }
@@ -65,6 +79,7 @@ impl Epoch {
             id,
             kind,
             until: now + WAIT_MAX,
+            status_until: now + WAIT_MAX,
             view,
             caller: call.caller,
             commit: call.commit,
@@ -79,7 +94,10 @@ impl Epoch {
 
     /// Asks again for the reads of the views, after the consumers have given them up.
     pub(super) fn prepare_views_again(&mut self) {
-        for viewer in &self.viewers {
+        for viewer in &mut self.viewers {
+            if let View::Subject(view) = &mut viewer.view {
+                view.begin_again();
+            }
             for (name, consumer) in &mut self.consumers {
                 if viewer.shows(name, consumer) {
                     consumer.prepare_status(viewer.commit);
@@ -88,18 +106,39 @@ impl Epoch {
         }
     }
 
+    pub(super) fn found_for_viewer(&mut self, call: CallId, read: &Read, found: Found) {
+        let viewer = self.viewers.iter_mut().find(|viewer| viewer.id == call);
+        if let Some(View::Subject(view)) = viewer.map(|viewer| &mut viewer.view) {
+            view.found(read, found);
+        }
+    }
+
+    /// Continues the work for a viewer. Returns whether its view is exact, or its time is up.
+    fn advance(&self, now: Time, viewer: &mut Viewer, context: &mut Context) -> bool {
+        let shown: Vec<_> = self
+            .consumers
+            .iter()
+            .filter(|(name, consumer)| viewer.shows(name, consumer))
+            .collect();
+        let is_exact = |consumer: &Consumer| {
+            consumer.is_status_ready(viewer.commit, context) && consumer.obeys_erasures(context)
+        };
+        if now < viewer.status_until && !shown.iter().all(|(_, consumer)| is_exact(consumer)) {
+            return false;
+        }
+        let View::Subject(view) = &mut viewer.view else {
+            return true;
+        };
+        if now >= viewer.status_until {
+            viewer.until = viewer.status_until + SEARCH_WAIT;
+        }
+        now >= viewer.until || view.advance(viewer.id, viewer.commit, &shown, context)
+    }
+
     /// Answers the viewers whose views are exact, or whose time is up.
     pub(super) fn answer_viewers(&mut self, now: Time, context: &mut Context) {
-        for viewer in std::mem::take(&mut self.viewers) {
-            let mut shown = self
-                .consumers
-                .iter()
-                .filter(|(name, consumer)| viewer.shows(name, consumer));
-            if now >= viewer.until
-                || shown.all(|(_, consumer)| {
-                    consumer.is_status_ready(viewer.commit) && consumer.obeys_erasures(context)
-                })
-            {
+        for mut viewer in std::mem::take(&mut self.viewers) {
+            if self.advance(now, &mut viewer, context) {
                 let response = self.response(now, &viewer, context);
                 // The view of one consumer does not wait for the commands of others. Those stay uncommitted for as long as the log is
                 // nearly full, and workers have to be able to declare their consumers and start meanwhile.
@@ -137,14 +176,21 @@ impl Epoch {
                 created: *created,
             }),
             View::Reset(name) => Response::Reset(v1::ResetConsumerResponse { consumer: one(name)? }),
+            View::Paused(name) => Response::Pause(v1::PauseConsumerResponse { consumer: one(name)? }),
+            View::Resumed(name) => Response::Resume(v1::ResumeConsumerResponse { consumer: one(name)? }),
             View::One(name) => Response::Get(v1::GetConsumerResponse { consumer: one(name)? }),
             View::Queues(request) => Response::Queues(find(&request.name)?.list_queues(request)),
-            View::All => {
+            View::All | View::Subject(_) => {
                 let shown = self
                     .consumers
                     .iter()
                     .filter(|(name, consumer)| viewer.shows(name, consumer));
-                let consumers = shown.map(|(_, consumer)| describe(consumer)).collect();
+                let mut consumers: Vec<_> = shown.map(|(_, consumer)| describe(consumer)).collect();
+                if let View::Subject(view) = &viewer.view {
+                    for consumer in &mut consumers {
+                        consumer.queue = Some(view.answer_of(&consumer.name)?);
+                    }
+                }
                 Response::List(v1::ListConsumersResponse { consumers })
             }
         })

@@ -3,20 +3,25 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `s` | the settings, as `raftlog.v1.ConsumerSettings` |
+//! | `s` | the settings, as `raftlog.v1.ConsumerSettings`, without the delay |
 //! | `p` | `position u64` |
 //! | `q` and the subject of an open queue | a [`Row`] without a wait |
 //! | `w` and the subject of an open queue | a [`Row`] with a [`Wait`] |
 //! | `l` and the subject of a queue | a [`Lease`], from a planned stop until the first checkpoint of the next epoch |
 //! | `u` | an [`Update`] |
 //! | `e` | `index u64` of the last erasure that the rows obey |
+//! | `d` | `delay u64` in milliseconds, unless it is 0 |
+//! | `r` | a [`Shortening`] |
+//! | `h` | the byte 1, while the consumer is paused |
 //!
-//! Numbers are little-endian. The last four keys need feature level 5, and version 0.3.0 refuses them.
+//! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 refuses them. The delay has a key of its own
+//! because that version would drop an unknown setting silently, and deliver early.
 
 mod values;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -27,12 +32,16 @@ use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
 use crate::settings::{Settings, check_name};
-pub use values::{Lease, Row, Update, Wait};
+pub use values::{Lease, Row, Shortening, Update, Wait};
+use values::{decode_delay, encode_delay};
 
 const SETTINGS: &[u8] = b"s";
 const POSITION: &[u8] = b"p";
 const UPDATE: &[u8] = b"u";
 const ERASURE: &[u8] = b"e";
+const DELAY: &[u8] = b"d";
+const SHORTENING: &[u8] = b"r";
+const PAUSED: &[u8] = b"h";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
 const LEASE: u8 = b'l';
@@ -57,6 +66,8 @@ pub struct Stored {
     pub leases: BTreeMap<Arc<str>, Lease>,
     /// The latest update, if it lacks entries that the filter still has.
     pub update: Option<Update>,
+    /// The latest update, if it has a shorter delay than the settings.
+    pub shortening: Option<Shortening>,
     /// No row has an error that may quote data of the erasures up to this index.
     pub erasure: OperationIndex,
 }
@@ -104,10 +115,11 @@ impl Stored {
         self.rows.retain(|_, row| row.next <= self.position);
     }
 
-    /// Forgets what concerns only the running cluster: leases, waits, the update, and the erasure. Version 0.3.0 can read the rest.
+    /// Forgets what concerns only the running cluster: leases, waits, updates that wait, and the erasure.
     pub fn forget_workers(&mut self) {
         self.leases.clear();
         self.update = None;
+        self.shortening = None;
         self.erasure = OperationIndex(0);
         for row in self.rows.values_mut() {
             if row.wait.take().is_some() {
@@ -132,6 +144,7 @@ impl Stored {
             settings
                 .attempt_timeout_milliseconds
                 .take_if(|timeout| *timeout == 0);
+            settings.delay_milliseconds = None;
             values.insert(SETTINGS.into(), Some(settings.encode_to_vec().into()));
         }
         if before.is_none_or(|before| before.position != self.position) {
@@ -142,6 +155,20 @@ impl Stored {
         }
         if before.and_then(|before| before.update.as_ref()) != self.update.as_ref() {
             values.insert(UPDATE.into(), self.update.as_ref().map(Update::encode));
+        }
+        if before.and_then(|before| before.shortening.as_ref()) != self.shortening.as_ref() {
+            values.insert(
+                SHORTENING.into(),
+                self.shortening.as_ref().map(Shortening::encode),
+            );
+        }
+        let delay = self.settings.delay;
+        if before.map_or(Duration::ZERO, |before| before.settings.delay) != delay {
+            values.insert(DELAY.into(), (!delay.is_zero()).then(|| encode_delay(delay)));
+        }
+        let is_paused = self.settings.is_paused;
+        if before.is_some_and(|before| before.settings.is_paused) != is_paused {
+            values.insert(PAUSED.into(), is_paused.then(|| Bytes::from_static(&[1])));
         }
         if before.map_or(OperationIndex(0), |before| before.erasure) != self.erasure {
             values.insert(
@@ -184,14 +211,13 @@ impl Stored {
     }
 
     fn decode(group: &Group) -> Result<Self, DecodeError> {
-        let settings = group
-            .get(SETTINGS)
-            .and_then(|value| v1::ConsumerSettings::decode(&**value).ok());
-        let settings = settings.and_then(|settings| Settings::new(String::new()).with(&settings).ok());
+        let settings = decode_settings(group);
         let position = group.get(POSITION).and_then(decode_index);
         let erasure = group.get(ERASURE).map_or(Some(OperationIndex(0)), decode_index);
         let update = group.get(UPDATE).map(|value| Update::decode(value));
         let update = update.map(|update| update.ok_or(DecodeError::Field("update of a consumer")));
+        let shortening = group.get(SHORTENING).map(|value| Shortening::decode(value));
+        let shortening = shortening.map(|it| it.ok_or(DecodeError::Field("requested delay of a consumer")));
         let mut stored = Self {
             settings: settings.ok_or(DecodeError::Field("settings of a consumer"))?,
             position: position.ok_or(DecodeError::Field("position of a consumer"))?,
@@ -199,9 +225,10 @@ impl Stored {
             rows: BTreeMap::new(),
             leases: BTreeMap::new(),
             update: update.transpose()?,
+            shortening: shortening.transpose()?,
         };
         for (key, value) in group {
-            if ![SETTINGS, POSITION, UPDATE, ERASURE].contains(&&**key) {
+            if ![SETTINGS, POSITION, UPDATE, ERASURE, DELAY, SHORTENING, PAUSED].contains(&&**key) {
                 let added = stored.add_value_of_queue(key, value);
                 added.ok_or(DecodeError::Field("queue of a consumer"))?;
             }
@@ -223,6 +250,16 @@ impl Stored {
         };
         is_new.then_some(())
     }
+}
+
+fn decode_settings(group: &Group) -> Option<Settings> {
+    let given = v1::ConsumerSettings::decode(&**group.get(SETTINGS)?).ok()?;
+    let mut settings = Settings::new(String::new()).with(&given).ok()?;
+    settings.delay = group
+        .get(DELAY)
+        .map_or(Some(Duration::ZERO), |value| decode_delay(value))?;
+    settings.is_paused = group.contains_key(PAUSED);
+    Some(settings)
 }
 
 fn decode_index(value: &Bytes) -> Option<OperationIndex> {

@@ -13,7 +13,7 @@ use raftlog_time::UnixMicros;
 
 use super::ROW_BYTES;
 use crate::filter;
-use crate::settings::{LEASE_TIMEOUTS, milliseconds};
+use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS, milliseconds};
 use crate::worker_name::WorkerName;
 
 /// The stored state of an open queue: `next u64, time u64, is_parked u8, attempts u32`, the fields of its [`Wait`] if it has one, and the
@@ -73,6 +73,15 @@ pub struct Update {
     pub worker: WorkerName,
     /// The filter that it has declared.
     pub filter: Arc<ConsumerFilter>,
+}
+
+/// The latest declaration with `update`, while the consumer's delay is longer: the worker as a short text, and `delay u64` in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shortening {
+    /// The worker that has declared.
+    pub worker: WorkerName,
+    /// The delay that it has declared.
+    pub delay: Duration,
 }
 
 impl Row {
@@ -172,6 +181,31 @@ impl Update {
             filter: filter::checked(&ConsumerFilter::decode(from).ok()?).ok()?,
         })
     }
+}
+
+impl Shortening {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        put_short_text(self.worker.as_str(), &mut out);
+        out.extend(encode_delay(self.delay));
+        out.into()
+    }
+
+    pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
+        Some(Self {
+            worker: WorkerName::parse(get_short_text(&mut from)?).ok()?,
+            delay: decode_delay(from)?,
+        })
+    }
+}
+
+pub(super) fn encode_delay(delay: Duration) -> Bytes {
+    Bytes::copy_from_slice(&milliseconds(delay).to_le_bytes())
+}
+
+pub(super) fn decode_delay(from: &[u8]) -> Option<Duration> {
+    let delay = Duration::from_millis(u64::from_le_bytes(from.try_into().ok()?));
+    (delay <= DELAY_MAX).then_some(delay)
 }
 
 fn put_short_text(text: &str, out: &mut Vec<u8>) {

@@ -4,11 +4,15 @@
 mod checkpoints;
 mod commands;
 mod cost;
+mod delay;
 mod deployments;
 mod handlers;
 mod handover;
 mod leases;
+mod pause;
 mod permissions;
 mod position;
+mod redelivery;
 mod rig;
 mod settings;
+mod subject;

@@ -96,7 +96,7 @@ fn every_call_checks_the_owner_and_the_filter() {
         for request in [rig.getting(), Request::Queues(rig.listing())] {
             assert_eq!(outcome(rig.ask(request)), verdict(views), "{caller:?}");
         }
-        let listed = rig.ask(Request::List(ListConsumersRequest {}));
+        let listed = rig.ask(Request::List(ListConsumersRequest::default()));
         assert_eq!(
             matches!(listed, Ok(Response::List(list)) if !list.consumers.is_empty()),
             views

@@ -42,6 +42,8 @@ pub(crate) struct Rig {
     pub(crate) worker: String,
     /// The filter in its pulls.
     pub(crate) filter: Option<v1::ConsumerFilter>,
+    /// The delay in its pulls, in milliseconds.
+    pub(crate) delay: Option<u64>,
     /// How far the time of the log is ahead of `now`, or `None` below feature level 5.
     pub(crate) log_time_offset: Option<Duration>,
     /// The number of queues that each narrower filter has given up.
@@ -73,6 +75,13 @@ pub(crate) fn starting(at: At) -> ConsumerSettings {
 /// The default settings, from the first operation on.
 pub(crate) fn defaults() -> ConsumerSettings {
     starting(At::First(true))
+}
+
+pub(crate) fn delayed(hours: u64) -> ConsumerSettings {
+    ConsumerSettings {
+        delay_milliseconds: Some(hours * 3_600_000),
+        ..defaults()
+    }
 }
 
 pub(crate) fn filtered(subjects: &[&str], prefixes: &[&str]) -> ConsumerSettings {
@@ -144,6 +153,7 @@ impl Rig {
             name: "c".into(),
             worker: String::new(),
             filter: None,
+            delay: None,
             log_time_offset: Some(Duration::ZERO),
             given_up: Vec::new(),
             data: Bytes::from_static(b"data"),
@@ -281,7 +291,7 @@ impl Rig {
         let to = read.to.unwrap_or(self.commit());
         let indexes: Box<dyn Iterator<Item = u64>> = match &read.selection {
             Selection::Subject(subject) => {
-                let own = &self.by_subject[&**subject];
+                let own = self.by_subject.get(&**subject).map_or(&[][..], Vec::as_slice);
                 Box::new(
                     own[own.partition_point(|index| *index < read.from.0)..]
                         .iter()
@@ -296,6 +306,11 @@ impl Rig {
             .filter(|operation| read.selection.matches(&operation.subject));
         if let Purpose::Count(_) = read.purpose {
             return Some(Found::Count(selected.count() as u64));
+        }
+        if let Purpose::CountDue(_, time) = read.purpose {
+            let through = OperationIndex(time.0 / 100).clamp(read.from - 1, to);
+            let count = selected.filter(|it| it.index <= through.0).count() as u64;
+            return Some(Found::Due { count, through });
         }
         let mut operations = Vec::new();
         let mut bytes = 0;
@@ -393,6 +408,7 @@ impl Rig {
             wait_milliseconds: Some(wait_milliseconds),
             worker: self.worker.clone(),
             filter: self.filter.clone(),
+            delay_milliseconds: self.delay,
             ..Default::default()
         })
     }
@@ -522,17 +538,45 @@ impl Rig {
         })
     }
 
+    pub(crate) fn pausing(&self) -> Request {
+        Request::Pause(v1::PauseConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    pub(crate) fn resuming(&self) -> Request {
+        Request::Resume(v1::ResumeConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    pub(crate) fn redelivering(&self, subject: &str, from_index: u64) -> Request {
+        Request::Redeliver(v1::RedeliverRequest {
+            name: self.name.clone(),
+            subject: subject.into(),
+            from_index,
+        })
+    }
+
+    /// Reports the time of the log at which the operation with this index becomes due after a delay of this many hours.
+    pub(crate) fn make_due(&mut self, index: u64, hours: u64) {
+        self.control(ConsumersControl::LogTime(
+            UnixMicros(index * 100) + Duration::from_hours(hours),
+        ));
+    }
+
     pub(crate) fn deleting(&self) -> Request {
         Request::Delete(v1::DeleteConsumerRequest {
             name: self.name.clone(),
         })
     }
 
-    /// The number of queues that a retry or a drop applies to.
+    /// The number of queues that a retry, a drop or a redelivery applies to.
     pub(crate) fn affected(&mut self, request: Request) -> u32 {
         match self.ask(request) {
             Ok(Response::Retry(response)) => response.queues,
             Ok(Response::Drop(response)) => response.queues,
+            Ok(Response::Redeliver(response)) => response.queues,
             other => panic!("{other:?}"),
         }
     }

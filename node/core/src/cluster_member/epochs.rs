@@ -24,6 +24,8 @@ use crate::api::{CheckpointCounts, Output, ToReplicator};
 /// While there are consumers, the replicator learns the time of the log at this interval. That needs no deadline, because a leader wakes
 /// up for its heartbeats.
 const LOG_TIME_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval while a consumer has a delay. Only a report makes an operation due, so it comes up to this much late.
+const DELAY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
@@ -55,6 +57,10 @@ struct Epoch {
     is_full: bool,
     /// When the replicator was last sent the time of the log, which also permits it to store leases.
     time_sent_at: Option<Time>,
+    /// When to look for consumers with a delay again.
+    next_look: Time,
+    /// A consumer had a delay at the last look.
+    has_delays: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,9 +97,14 @@ pub(super) fn stores_leases(raft: &Replica) -> bool {
 
 impl Epoch {
     fn send_time_if_due(&mut self, now: Time, raft: &mut Replica, outputs: &mut Vec<Output>) {
-        let is_due = self
+        let mut is_due = self
             .time_sent_at
             .is_none_or(|sent_at| has_consumers(raft) && now >= sent_at + LOG_TIME_INTERVAL);
+        if now >= self.next_look {
+            self.next_look = now + DELAY_INTERVAL;
+            self.has_delays = raft.log().replicated_state().table.has_delays();
+            is_due |= self.has_delays;
+        }
         if is_due && stores_leases(raft) {
             self.time_sent_at = Some(now);
             send(ConsumersControl::LogTime(raft.next_time(now)), outputs);
@@ -106,6 +117,14 @@ impl Epochs {
     pub(super) fn stream_ended(&mut self) {
         self.state = State::Ended;
         self.is_part_queued = false;
+    }
+
+    /// When the next report of the time is needed for a delay.
+    pub(super) fn deadline(&self) -> Time {
+        match &self.state {
+            State::Begun(epoch) if epoch.has_delays => epoch.next_look,
+            _ => Time::NEVER,
+        }
     }
 
     pub(super) fn part_taken(&mut self) {
@@ -254,6 +273,8 @@ impl Epochs {
                 self.counts.appended += 1;
                 self.counts.bytes += changes.bytes() as u64;
                 epoch.unconfirmed = Some(Unconfirmed::Appended);
+                // The checkpoint may have set the first delay.
+                epoch.next_look = now;
                 return true;
             }
             Some(Unconfirmed::Appended) if !raft.log().state().has_uncommitted_checkpoint() => {
@@ -290,6 +311,8 @@ impl Epochs {
                 unconfirmed: None,
                 is_full: false,
                 time_sent_at: None,
+                next_look: now,
+                has_delays: false,
             };
             epoch.send_time_if_due(now, raft, outputs);
             self.state = State::Begun(epoch);

@@ -72,6 +72,7 @@ impl ReplicatorLink {
             .min(self.pace.deadline())
             .min(self.feed.deadline())
             .min(self.next_tick)
+            .min(self.epochs.deadline())
             .min(self.output_requests.deadline())
     }
 

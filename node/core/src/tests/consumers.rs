@@ -330,6 +330,19 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
 }
 
 #[test]
+fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
+    let mut pod = Pod::in_epoch(config(1));
+    let group = Group::from([("d".into(), vec![1; 8].into())]);
+    let delayed = Arc::new(Changes(vec![GroupChange::replacing(&"a".into(), &group)]));
+    for (changes, reports) in [(delayed, 20), (setting("a", 1), 0)] {
+        pod.send(checkpoint(1, changes));
+        pod.told_with_times();
+        pod.node.run(2 * SECOND);
+        assert_eq!(pod.told_with_times().len(), reports);
+    }
+}
+
+#[test]
 fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
     let mut pod = Pod::in_epoch(at_level_4(config(1)));
     pod.config.feature_level_delay = 600 * SECOND;

@@ -18,6 +18,10 @@ pub struct ConsumerJson<'a>(pub &'a v1::Consumer);
 #[derive(Debug, Clone, Copy)]
 pub struct QueueJson<'a>(pub &'a v1::Queue);
 
+/// How far a consumer is with one subject, as the HTTP API and `raftctl` show it.
+#[derive(Debug, Clone, Copy)]
+pub struct SubjectProgressJson<'a>(pub &'a v1::SubjectProgress);
+
 struct OperationJson<'a>(&'a v1::LoggedOperation);
 
 #[derive(Serialize)]
@@ -62,10 +66,13 @@ pub(super) fn response(answer: &ConsumerResponse) -> Response {
         ConsumerResponse::Declare(it) => return consumer(ok, &it.consumer),
         ConsumerResponse::Get(it) => return consumer(ok, &it.consumer),
         ConsumerResponse::Reset(it) => return consumer(ok, &it.consumer),
+        ConsumerResponse::Pause(it) => return consumer(ok, &it.consumer),
+        ConsumerResponse::Resume(it) => return consumer(ok, &it.consumer),
         ConsumerResponse::Delete(_) => return StatusCode::NO_CONTENT.into_response(),
         ConsumerResponse::Acknowledge(it) => return json::response(ok, &json!({"lost": it.lost})),
         ConsumerResponse::Retry(it) => return json::response(ok, &json!({"queues": it.queues})),
         ConsumerResponse::Drop(it) => return json::response(ok, &json!({"queues": it.queues})),
+        ConsumerResponse::Redeliver(it) => return json::response(ok, &json!({"queues": it.queues})),
         ConsumerResponse::List(it) => List::Consumers {
             consumers: it.consumers.iter().map(ConsumerJson).collect(),
         },
@@ -122,6 +129,7 @@ impl Serialize for ConsumerJson<'_> {
         let attempt_timeout = settings
             .attempt_timeout_milliseconds
             .filter(|timeout| *timeout > 0);
+        let delay = settings.delay_milliseconds.filter(|delay| *delay > 0);
         let causes = self.0.causes.clone().unwrap_or_default();
         let unserved = causes.unserved.as_ref().map(|entries| FilterJson {
             subjects: &entries.subjects,
@@ -138,6 +146,7 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("backoff_max", &Millis(settings.backoff_max_milliseconds()))?;
         object.serialize_entry("max_attempts", &settings.max_attempts())?;
         object.serialize_entry("attempt_timeout", &attempt_timeout.map(Millis))?;
+        object.serialize_entry("delay", &delay.map(Millis))?;
         object.serialize_entry("owner", settings.owner())?;
         object.serialize_entry("position", &status.position)?;
         object.serialize_entry("pending", &status.pending)?;
@@ -157,6 +166,16 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("longest_leased", &causes.longest_leased.as_ref().map(QueueJson))?;
         object.serialize_entry("unserved_queues", &status.unserved_queues)?;
         object.serialize_entry("unserved", &unserved)?;
+        object.serialize_entry("scheduled", &status.scheduled)?;
+        object.serialize_entry("next_due_time", &Time(status.next_due_time_micros))?;
+        object.serialize_entry(
+            "requested_delay",
+            &status.requested_delay_milliseconds.map(Millis),
+        )?;
+        object.serialize_entry("paused", &status.paused)?;
+        if let Some(queue) = &self.0.queue {
+            object.serialize_entry("queue", &SubjectProgressJson(queue))?;
+        }
         object.end()
     }
 }
@@ -184,6 +203,31 @@ impl Serialize for QueueJson<'_> {
         if self.0.out_of_range {
             object.serialize_entry("out_of_range", &true)?;
         }
+        object.end()
+    }
+}
+
+impl Serialize for SubjectProgressJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let state = match self.0.state() {
+            v1::SubjectState::Ready => "ready",
+            v1::SubjectState::Leased => "leased",
+            v1::SubjectState::Waiting => "waiting",
+            v1::SubjectState::Parked => "parked",
+            v1::SubjectState::Done => "done",
+            v1::SubjectState::Scheduled => "scheduled",
+            v1::SubjectState::Behind => "behind",
+            // A state of a later version.
+            v1::SubjectState::Unspecified => "unknown",
+        };
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("state", state)?;
+        object.serialize_entry("index", &Some(self.0.index).filter(|index| *index > 0))?;
+        object.serialize_entry("attempts", &self.0.attempts)?;
+        object.serialize_entry("error", &self.0.error)?;
+        object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
+        object.serialize_entry("due_time", &Time(self.0.due_time_micros))?;
+        object.serialize_entry("out_of_range", &self.0.out_of_range)?;
         object.end()
     }
 }

@@ -23,7 +23,7 @@ use crate::parameters::{Parameters, percent_decoded, wrong};
 use crate::problem::Problem;
 use crate::shared::{Shared, address};
 use crate::{body, read};
-pub use answers::{ConsumerJson, QueueJson};
+pub use answers::{ConsumerJson, QueueJson, SubjectProgressJson};
 
 /// Maximum size of a body that has no tokens, errors or subjects to retry.
 const SHORT_BYTES_MAX: usize = 256 << 10;
@@ -45,14 +45,14 @@ pub(crate) struct Route {
     call: fn(String, &Parameters<'_>, Bytes) -> Result<Call, Problem>,
 }
 
-pub(crate) static ROUTES: [Route; 10] = [
+pub(crate) static ROUTES: [Route; 13] = [
     Route {
         method: Method::GET,
         path: "/v1/consumers",
-        parameters: &["timeout"],
+        parameters: &["subject", "timeout"],
         rpc: "/raftlog.v1.Consumers/ListConsumers",
         body_max: None,
-        call: |_, _, _| Ok(Call::List(v1::ListConsumersRequest {})),
+        call: requests::list,
     },
     Route {
         method: Method::PUT,
@@ -125,6 +125,30 @@ pub(crate) static ROUTES: [Route; 10] = [
         rpc: "/raftlog.v1.Consumers/ResetConsumer",
         body_max: Some(SHORT_BYTES_MAX),
         call: requests::reset,
+    },
+    Route {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/pause",
+        parameters: &["timeout"],
+        rpc: "/raftlog.v1.Consumers/PauseConsumer",
+        body_max: Some(SHORT_BYTES_MAX),
+        call: requests::pause,
+    },
+    Route {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/resume",
+        parameters: &["timeout"],
+        rpc: "/raftlog.v1.Consumers/ResumeConsumer",
+        body_max: Some(SHORT_BYTES_MAX),
+        call: requests::resume,
+    },
+    Route {
+        method: Method::POST,
+        path: "/v1/consumers/{name}/redeliver",
+        parameters: &["timeout"],
+        rpc: "/raftlog.v1.Consumers/Redeliver",
+        body_max: Some(SHORT_BYTES_MAX),
+        call: requests::redeliver,
     },
 ];
 

@@ -37,6 +37,7 @@ struct Settings {
     backoff_max: Option<Millis>,
     max_attempts: Option<u32>,
     attempt_timeout: Option<Millis>,
+    delay: Option<Millis>,
     owner: Option<String>,
     update: Option<bool>,
 }
@@ -67,6 +68,7 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
         max_attempts: given.max_attempts,
         owner: given.owner,
         attempt_timeout_milliseconds: given.attempt_timeout.map(|it| it.0),
+        delay_milliseconds: given.delay.map(|it| it.0),
     };
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
@@ -86,6 +88,7 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
         prefixes: FilterList,
         number: Option<u64>,
         last_answered: Option<u64>,
+        delay: Option<Millis>,
     }
 
     let given: Pull = if body.is_empty() {
@@ -108,6 +111,7 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
         filter: filter::of(given.subjects, given.prefixes)?,
         number: given.number.unwrap_or_default(),
         last_answered: given.last_answered.unwrap_or_default(),
+        delay_milliseconds: given.delay.map(|it| it.0),
     }))
 }
 
@@ -251,4 +255,48 @@ pub(super) fn reset(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     )?;
     let start = Some(start.to_wire());
     Ok(Call::Reset(v1::ResetConsumerRequest { name, start }))
+}
+
+pub(super) fn list(_: String, parameters: &Parameters<'_>, _: Bytes) -> Parsed {
+    let subject = parameters.text("subject")?.map(str::to_owned);
+    Ok(Call::List(v1::ListConsumersRequest { subject }))
+}
+
+pub(super) fn pause(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+    check_empty(body)?;
+    Ok(Call::Pause(v1::PauseConsumerRequest { name }))
+}
+
+pub(super) fn resume(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+    check_empty(body)?;
+    Ok(Call::Resume(v1::ResumeConsumerRequest { name }))
+}
+
+/// Refuses fields, so that a client that names a subject or an end does not pause everything for good.
+fn check_empty(body: Bytes) -> Result<(), Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Empty {}
+    if !body.is_empty() {
+        let Empty {} = strict::parse(body, "empty or {}")?;
+    }
+    Ok(())
+}
+
+pub(super) fn redeliver(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Redelivery {
+        subject: String,
+        from: u64,
+    }
+    let Redelivery { subject, from } = strict::parse(
+        body,
+        r#"a subject and an index such as {"subject": "orders/42", "from": 7}"#,
+    )?;
+    Ok(Call::Redeliver(v1::RedeliverRequest {
+        name,
+        subject,
+        from_index: from,
+    }))
 }

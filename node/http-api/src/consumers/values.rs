@@ -14,7 +14,10 @@ use crate::parameters::number;
 pub(super) const DURATION: &str = "a duration such as 500ms, 30s, 5m or 1h";
 /// The units with their milliseconds, the longest first.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-const DIGITS_MAX: usize = 9;
+/// Only requests have days, because released clients expect `24h` in answers.
+const DAYS: (&str, u64) = ("d", 86_400_000);
+/// The longest delay has this many digits in milliseconds. As many days still fit into a `u64`.
+const DIGITS_MAX: usize = 11;
 
 /// A duration in milliseconds. It appears as a whole number of the longest unit that allows one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +25,7 @@ pub(super) struct Millis(pub(super) u64);
 
 impl Millis {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        UNITS.into_iter().find_map(|(unit, millis)| {
+        UNITS.into_iter().chain([DAYS]).find_map(|(unit, millis)| {
             let digits = text.strip_suffix(unit)?;
             let is_valid = digits.len() <= DIGITS_MAX && (digits == "0" || !digits.starts_with('0'));
             Some(Self(number(digits).filter(|_| is_valid)? * millis))
@@ -165,12 +168,20 @@ mod tests {
             "+1s",
             "1.5s",
             "1m30s",
-            "1d",
+            "1w",
             " 1s",
-            "1000000000h",
+            "100000000000h",
         ] {
             assert_eq!(Millis::parse(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn the_longest_delay_can_be_given_in_every_unit() {
+        for text in ["400d", "9600h", "34560000000ms"] {
+            assert_eq!(json!(Millis::parse(text)), json!("9600h"), "{text}");
+        }
+        assert!(Millis::parse("99999999999d").is_some());
     }
 
     #[test]

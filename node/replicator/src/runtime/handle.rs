@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -248,7 +249,12 @@ impl Handle {
     }
 
     /// The hash of the submission that begins at `index`; `None` unless all of it is committed, in the log, and not erased.
-    pub(super) async fn content_hash(&self, index: OperationIndex) -> Result<Option<u64>, Stopping> {
+    /// `hashed_part` chooses the part of each envelope that the hash covers.
+    pub(super) async fn content_hash(
+        &self,
+        index: OperationIndex,
+        hashed_part: fn(&Envelope) -> Envelope,
+    ) -> Result<Option<u64>, Stopping> {
         let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
         let mut hash = ContentHash::default();
@@ -262,8 +268,8 @@ impl Handle {
                 if operation.is_erased {
                     return Ok(None);
                 }
-                let envelope = operation.attributes.as_ref().map(|it| it.envelope.as_bytes());
-                hash.push(envelope.unwrap_or_default(), &operation.data);
+                let envelope = operation.attributes.as_ref().map(|it| hashed_part(&it.envelope));
+                hash.push(envelope.unwrap_or_default().as_bytes(), &operation.data);
                 if operation.ends_submission() {
                     return Ok(Some(hash.get()));
                 }

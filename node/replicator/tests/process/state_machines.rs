@@ -296,7 +296,7 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
 #[test_support::test]
 async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whole_submission() {
     let value = "v".repeat(900);
-    let envelope = Envelope::new("orders/42", [("type", &*value)]).unwrap();
+    let envelope = Envelope::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
     let data = vec![Bytes::from_static(b"paid"); 1_024];
     let mut log = Log::numbered(1);
     log.submit(&envelope, &data);
@@ -333,13 +333,26 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
         indexes: vec![2, 1_026],
     };
     let mut client = ReplicatorClient::connect(url).await.unwrap();
-    let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
+    let hashes = client
+        .hash_operations(request.clone())
+        .await
+        .unwrap()
+        .into_inner()
+        .hashes;
     let whole: ContentHash = data.iter().map(|data| (envelope.as_bytes(), &data[..])).collect();
     assert_eq!(
         hashes,
         [(2, whole.get())].into(),
         "the second submission is incomplete"
     );
+    let mut request = tonic::Request::new(request);
+    request
+        .metadata_mut()
+        .insert(replicate_log::ACCEPTS_UNTRACED_HASHES, 1.into());
+    let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
+    let rest = envelope.untraced();
+    let untraced: ContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();
+    assert_eq!(hashes, [(2, untraced.get())].into());
 
     let state = pod.machine.state();
     assert!(state.message_bytes_max <= 1 << 20, "{}", state.message_bytes_max);
@@ -350,7 +363,11 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
             term: 1,
             data: "paid".into(),
             subject: "orders/42".to_owned(),
-            headers: [("type".to_owned(), value.clone())].into(),
+            headers: [
+                ("traceparent".to_owned(), "1".to_owned()),
+                ("type".to_owned(), value.clone()),
+            ]
+            .into(),
             time_micros: 77,
             submitter: "cn:billing".to_owned(),
             submission_continues: applied.index != 1_025,

@@ -12,7 +12,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 
-const METHODS: [&str; 11] = [
+const METHODS: [&str; 14] = [
     "Append",
     "SubmitClientRequest",
     "SubmitMany",
@@ -24,6 +24,9 @@ const METHODS: [&str; 11] = [
     "RetryQueues",
     "DropOperations",
     "ResetConsumer",
+    "PauseConsumer",
+    "ResumeConsumer",
+    "Redeliver",
 ];
 
 /// A service whose [`METHODS`] are traced.

@@ -152,7 +152,7 @@ fn search_volume(cluster: &RaftCluster<'_>, node: u32, image: &str) -> Vec<PathB
     search(copy.path())
 }
 
-/// What clients saw before the erasure.
+/// The state that clients saw before the erasure.
 struct Before {
     operations: Vec<Value>,
     last_index: u64,

@@ -147,7 +147,7 @@ async fn import_appends_once_despite_another_run_a_failover_and_a_kill() {
     let (mut process, mut pipe) = start_import(&cluster);
     let mut send = |numbers: Range<u32>| {
         pipe.write_all(orders(numbers).as_bytes())
-            .expect("the import reads")
+            .expect("the import reads");
     };
     send(0..2);
     expect_orders(&cluster, 0..2).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_consumers::{Call, CallId, Refusal, Request, Response, start_of};
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
-use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall, ConsumerStatus};
+use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
@@ -40,6 +40,11 @@ impl ConsumerRuntime {
     ) -> Result<Response, Refusal> {
         let actions = ActionCounts::of(&request);
         let mut call = new_call(caller, request, commit);
+        if let Request::Redeliver(request) = &call.request
+            && (1..=commit.0).contains(&request.from_index)
+        {
+            call.start = Some(self.check_kept(OperationIndex(request.from_index)).await);
+        }
         // A start is looked up only if the core asks for it, which it does at most once. Most declarations find that their consumer
         // exists, and ignore the start.
         let mut response = loop {
@@ -62,7 +67,7 @@ impl ConsumerRuntime {
     pub(in crate::runtime) async fn gather_metrics(&self) {
         let list = async {
             self.has_epoch().then_some(())?;
-            let request = v1::ListConsumersRequest {};
+            let request = v1::ListConsumersRequest::default();
             let commit = *self.history.commits().borrow();
             let listed = self
                 .call(administrator(), Request::List(request), commit, None)
@@ -145,34 +150,34 @@ impl ConsumerRuntime {
         }
     }
 
+    /// Checks that a member keeps the committed operation with which a redelivery begins.
+    async fn check_kept(&self, index: OperationIndex) -> Result<OperationIndex, Refusal> {
+        match timeout(START_WAIT, self.history.find(index)).await {
+            Ok(Ok(())) => Ok(index),
+            Ok(Err(Missing::Gone { first })) => Err(Refusal::NotKept(first)),
+            Ok(Err(Missing::Failed)) | Err(_) => Err(START_LOOKUP_FAILED),
+        }
+    }
+
     /// Fills in `retention_used`, which only the log knows.
     async fn add_retention(&self, response: &mut Response) -> Result<(), Refusal> {
         let consumers = match response {
             Response::Declare(v1::DeclareConsumerResponse { consumer, .. })
             | Response::Get(v1::GetConsumerResponse { consumer })
+            | Response::Pause(v1::PauseConsumerResponse { consumer })
+            | Response::Resume(v1::ResumeConsumerResponse { consumer })
             | Response::Reset(v1::ResetConsumerResponse { consumer }) => consumer.as_mut_slice(),
             Response::List(list) => list.consumers.as_mut_slice(),
             _ => return Ok(()),
         };
-        let statuses = consumers
+        let now = clock::wall();
+        let (oldest, behind): (Vec<_>, Vec<_>) = consumers
             .iter_mut()
-            .filter_map(|consumer| consumer.status.as_mut());
-        let behind: Vec<_> = statuses
-            .filter(|status| status.oldest_pending_index > 0)
-            .collect();
+            .filter_map(|consumer| Some((oldest_needed(consumer, now)?, consumer.status.as_mut()?)))
+            .unzip();
         if behind.is_empty() || self.handle.status().retain_all {
             return Ok(());
         }
-        let now = clock::wall();
-        let index_and_age = |status: &ConsumerStatus| {
-            let age = match status.oldest_pending_time_micros {
-                // The time is unknown.
-                0 => Duration::ZERO,
-                time => now - UnixMicros(time),
-            };
-            (OperationIndex(status.oldest_pending_index), age)
-        };
-        let oldest = behind.iter().map(|status| index_and_age(status)).collect();
         let used = self.handle.retention_used(oldest).await;
         for (status, used) in behind.into_iter().zip(used.map_err(|_| Refusal::NotLeading)?) {
             status.retention_used = if status.stalled() == ConsumerStall::OutOfRange {
@@ -183,6 +188,24 @@ impl ConsumerRuntime {
         }
         Ok(())
     }
+}
+
+/// The index and the age of the oldest operation that is pending or scheduled. Retention counts the age from the operation's own time.
+fn oldest_needed(consumer: &v1::Consumer, now: UnixMicros) -> Option<(OperationIndex, Duration)> {
+    let status = consumer.status.as_ref()?;
+    let delay = Duration::from_millis(consumer.settings.as_ref()?.delay_milliseconds());
+    let pending = (status.oldest_pending_index, status.oldest_pending_time_micros);
+    let scheduled = (status.next_scheduled_index, status.next_due_time_micros);
+    let (index, due_time) = [pending, scheduled]
+        .into_iter()
+        .filter(|(index, _)| *index > 0)
+        .min()?;
+    let age = match due_time {
+        // The time is unknown.
+        0 => Duration::ZERO,
+        due_time => now + delay - UnixMicros(due_time),
+    };
+    Some((OperationIndex(index), age))
 }
 
 pub(super) fn new_call(caller: ConsumerCaller, request: Request, commit: OperationIndex) -> Box<Call> {

@@ -115,7 +115,7 @@ impl History {
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: Read) -> Found {
         let wanted = match read.purpose {
-            Purpose::Count(_) => Wanted::Count,
+            Purpose::Count(_) | Purpose::CountDue(..) => Wanted::Count,
             _ => Wanted::Operations(read.bytes_max),
         };
         let question = Question {
@@ -128,7 +128,9 @@ impl History {
             operations: part.operations,
             through: part.through,
         };
-        let found = if let Wanted::Count = wanted {
+        let found = if let Purpose::CountDue(_, due_through) = read.purpose {
+            self.count_due(question, due_through).await
+        } else if let Wanted::Count = wanted {
             self.count_without_stubs(question).await.map(Found::Count)
         } else if read.to.is_some() {
             self.answer(&question).await.map(operations)
@@ -155,6 +157,17 @@ impl History {
             wanted: Wanted::Since(time),
         };
         Ok(self.answer(&question).await?.through + 1)
+    }
+
+    /// Succeeds if any member keeps this committed operation.
+    pub(super) async fn find(&self, index: OperationIndex) -> Result<(), Missing> {
+        let question = Question {
+            selection: Selection::Filter(Arc::default()),
+            from: index,
+            to: index,
+            wanted: Wanted::Operations(WEIGHT_MIN),
+        };
+        self.answer(&question).await.map(drop)
     }
 
     /// Answers the question of another member from the committed part of this log alone. Returns `None` if the question is invalid, and an
@@ -187,6 +200,23 @@ impl History {
     /// Takes the answer that the node has got from the other members for the question with this ID.
     pub(in crate::runtime) fn deliver(&self, id: u64, answer: HistoryAnswer) {
         self.members.deliver(id, answer);
+    }
+
+    async fn count_due(&self, question: Question, due_through: UnixMicros) -> Result<Found, Missing> {
+        let later = UnixMicros(due_through.0.saturating_add(1));
+        let first_scheduled = match self.first_since(later, question.to).await {
+            // No operation that is kept is due.
+            Err(Missing::Gone { first }) if first <= question.from => first,
+            found => found?,
+        };
+        let through = first_scheduled.max(question.from) - 1;
+        let count = self
+            .count_without_stubs(Question {
+                to: through,
+                ..question
+            })
+            .await?;
+        Ok(Found::Due { count, through })
     }
 
     async fn count_without_stubs(&self, question: Question) -> Result<u64, Missing> {

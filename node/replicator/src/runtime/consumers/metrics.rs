@@ -44,13 +44,17 @@ raftlog_metrics::declare! {
     struct PerConsumer {
         /// On the leader, by consumer: the operations up to this index are done, except those in open queues
         position: Family<Labels<1>, Gauge> = "raftlog_consumer_position",
-        /// On the leader, by consumer: operations that are not done; absent until they are counted
+        /// On the leader, by consumer: operations that are due and not done; absent until they are counted
         pending: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_operations",
-        /// On the leader, by consumer: operations that are not done and not in parked queues, for autoscalers; absent until they are counted
+        /// On the leader, by consumer: pending operations that are not in parked queues, for autoscalers; 0 while it is paused, and absent until they are counted
         pending_unparked: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_unparked",
-        /// On the leader, by consumer: the oldest operation that is not done; 0 if there is none
+        /// On the leader, by consumer: operations that wait for its delay; absent until they are counted
+        scheduled: Family<Labels<1>, Gauge> = "raftlog_consumer_scheduled",
+        /// On the leader, by consumer: 1 while it is paused
+        paused: Family<Labels<1>, Gauge> = "raftlog_consumer_paused",
+        /// On the leader, by consumer: the oldest pending operation; 0 if there is none
         oldest_index: Family<Labels<1>, Gauge> = "raftlog_consumer_oldest_pending_index",
-        /// On the leader, by consumer: the age of the oldest operation that is not done; 0 if there is none, and absent if its time is unknown
+        /// On the leader, by consumer: how long the oldest pending operation has been due; 0 if there is none, and absent if its time is unknown
         oldest_age: Family<Labels<1>, Fraction> = "raftlog_consumer_oldest_pending_age_seconds",
         /// On the leader, by consumer: open queues, by state `ready`, `leased`, `waiting` or `parked`
         queues: Family<Labels<2>, Gauge> = "raftlog_consumer_queues",
@@ -62,7 +66,7 @@ raftlog_metrics::declare! {
         last_pull_age: Family<Labels<1>, Fraction> = "raftlog_consumer_last_pull_age_seconds",
         /// On the leader, by consumer: 1 while it is stalled, by reason `OUT_OF_RANGE` or `TOO_MANY_QUEUES`
         stalled: Family<Labels<2>, Gauge> = "raftlog_consumer_stalled",
-        /// On the leader, by consumer: how near its oldest pending operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 with `--retain-all`
+        /// On the leader, by consumer: how near its oldest pending or scheduled operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 with `--retain-all`
         retention_used: Family<Labels<1>, Fraction> = "raftlog_consumer_retention_used_ratio",
     }
 }
@@ -132,6 +136,8 @@ impl PerConsumer {
             (&self.position, status.map(|it| it.position)),
             (&self.pending, status.and_then(|it| it.pending)),
             (&self.pending_unparked, status.and_then(|it| it.pending_unparked)),
+            (&self.scheduled, status.and_then(|it| it.scheduled)),
+            (&self.paused, status.map(|it| it.paused.into())),
             (&self.failing_queues, status.map(|it| it.failing.into())),
             (&self.oldest_index, status.map(|it| it.oldest_pending_index)),
             (&self.waiting_pulls, status.map(|it| it.waiting_pulls.into())),

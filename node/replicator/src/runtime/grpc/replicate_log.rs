@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::attributes::Envelope;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
@@ -22,7 +23,8 @@ use raftlog_replicator_executors::Wanted;
 use raftlog_replicator_log::committed::CommittedLog;
 use replicate_log::relayed::{BEFORE_START, UNCHECKED};
 use replicate_log::{
-    ACCEPTS_PACKED_FEED, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello, Progress, ToReplicator,
+    ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello,
+    Progress, ToReplicator,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -279,6 +281,12 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<HashOperationsRequest>,
     ) -> Result<Response<HashOperationsResponse>, Status> {
+        let hashed_part: fn(&Envelope) -> Envelope =
+            if request.metadata().contains_key(ACCEPTS_UNTRACED_HASHES) {
+                Envelope::untraced
+            } else {
+                Envelope::clone
+            };
         let HashOperationsRequest { cluster_id, indexes } = request.into_inner();
         if indexes.len() > HASHED_OPERATIONS_MAX {
             return Err(wire::invalid(&format!(
@@ -288,7 +296,11 @@ impl Replicator for ReplicatorService {
         let mut hashes = HashMap::new();
         let is_own = self.shared.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
         for index in indexes.into_iter().filter(|_| is_own) {
-            let hash = self.shared.handle.content_hash(OperationIndex(index)).await;
+            let hash = self
+                .shared
+                .handle
+                .content_hash(OperationIndex(index), hashed_part)
+                .await;
             hashes.extend(hash.map_err(|_| wire::stopping())?.map(|hash| (index, hash)));
         }
         Ok(Response::new(HashOperationsResponse { hashes }))

@@ -68,9 +68,13 @@ pub(in crate::runtime) fn consumer_refused(refusal: &raftlog_consumers::Refusal)
         Refusal::OtherOrder(_)
         | Refusal::OtherFilter(_)
         | Refusal::TooManyConsumers(..)
-        | Refusal::FeatureUnavailable => Code::FailedPrecondition,
+        | Refusal::LongerDelay(_)
+        | Refusal::TooManyQueues(_)
+        | Refusal::FeatureUnavailable(_) => Code::FailedPrecondition,
         Refusal::Busy(_) => Code::ResourceExhausted,
-        Refusal::OutOfRange { first, .. } => return no_longer_held(first.0, refusal.to_string()),
+        Refusal::OutOfRange { first, .. } | Refusal::NotKept(first) => {
+            return no_longer_held(first.0, refusal.to_string());
+        }
         Refusal::NotLeading => Code::Unavailable,
         Refusal::LeadershipLost => Code::Aborted,
     };

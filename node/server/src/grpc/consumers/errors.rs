@@ -81,6 +81,11 @@ pub(super) fn feature_unavailable(why: impl Display) -> Status {
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
+pub(super) fn unknown_to_leader() -> Status {
+    let message = "the leader or its replicator is too old for this call: upgrade all members";
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+}
+
 pub(super) fn too_many_pulls(full: Full) -> Status {
     let limit = match full {
         Full::Connections(count) => format!("pulls wait on {count} connections of this node"),

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use raftlog_access::Force;
-use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
+use raftlog_proto::v1::{ConsumerFilter, ListConsumersRequest};
 use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
@@ -39,7 +38,10 @@ impl Kind {
             | Request::Delete(_)
             | Request::Retry(_)
             | Request::Drop(_)
-            | Request::Reset(_) => Self::Command,
+            | Request::Reset(_)
+            | Request::Pause(_)
+            | Request::Resume(_)
+            | Request::Redeliver(_) => Self::Command,
         }
     }
 }
@@ -105,6 +107,9 @@ methods! {
     Retry: "RetryQueues",
     Drop: "DropOperations",
     Reset: "ResetConsumer",
+    Pause: "PauseConsumer",
+    Resume: "ResumeConsumer",
+    Redeliver: "Redeliver",
 }
 
 /// Refuses a request that would take much memory to decode.
@@ -149,71 +154,13 @@ pub(super) fn elements(request: &Request) -> usize {
     }
 }
 
-/// The name of the consumer that a command is for.
-pub(super) fn changed_consumer(request: &Request) -> Option<&String> {
-    match request {
-        Request::Declare(request) => Some(&request.name),
-        Request::Delete(request) => Some(&request.name),
-        Request::Retry(request) => Some(&request.name),
-        Request::Drop(request) => Some(&request.name),
-        Request::Reset(request) => Some(&request.name),
-        Request::Get(_)
-        | Request::List(_)
-        | Request::Queues(_)
-        | Request::Pull(_)
-        | Request::Acknowledge(_) => None,
-    }
-}
-
-pub(super) fn force(request: &Request) -> Force {
-    match request {
-        Request::Retry(request) if request.force => Force::Used,
-        Request::Drop(request) if request.force => Force::Used,
-        _ => Force::Unused,
-    }
-}
-
-/// Whether the call belongs in the audit log: it has created, deleted or reset a consumer, or has retried or dropped in some queue.
-pub(super) fn is_audited(response: &Response) -> bool {
-    match response {
-        Response::Declare(response) => response.created,
-        Response::Retry(response) => response.queues > 0,
-        Response::Drop(response) => response.queues > 0,
-        Response::Delete(_) | Response::Reset(_) => true,
-        Response::Get(_)
-        | Response::List(_)
-        | Response::Queues(_)
-        | Response::Pull(_)
-        | Response::Acknowledge(_) => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use raftlog_proto::v1;
-    use tonic::Code;
-
-    use super::*;
-
-    #[test]
-    fn long_request_is_decoded_only_if_it_has_few_fields() {
-        let acks = |count, error: &str| {
-            let ack = v1::Acknowledgement {
-                error: error.to_owned(),
-                ..Default::default()
-            };
-            let name = "a".to_owned();
-            let acks = vec![ack; count];
-            Bytes::from(v1::AcknowledgeRequest { name, acks }.encode_to_vec())
-        };
-        let largest = acks(4_096, &"e".repeat(1_024));
-        assert_eq!(elements(&decode("Acknowledge", largest.clone()).unwrap()), 4_097);
-        for (method, message, code) in [
-            ("Acknowledge", acks(100_000, ""), Code::InvalidArgument),
-            ("Acknowledge", largest.slice(..largest.len() - 1), Code::Internal),
-            ("DeclareConsumer", largest, Code::InvalidArgument),
-        ] {
-            assert_eq!(decode(method, message).unwrap_err().code(), code, "{method}");
-        }
-    }
+/// Whether version 0.3.0 does not know the call.
+pub(super) fn is_after_level_4(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Pause(_)
+            | Request::Resume(_)
+            | Request::Redeliver(_)
+            | Request::List(ListConsumersRequest { subject: Some(_) })
+    )
 }

@@ -4,8 +4,9 @@
 //! leader and at the replicator.
 //!
 //! `methods` has the table of the methods, `service` is the gRPC side, `leading` the leader's part, `encoded` makes the calls that
-//! pass a request on, and `errors` words the failures.
+//! pass a request on, `audit` logs commands, and `errors` words the failures.
 
+mod audit;
 mod encoded;
 mod errors;
 mod leading;
@@ -21,7 +22,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
-use raftlog_access::{Identity, audit_consumer};
+use raftlog_access::Identity;
 use raftlog_core::Leader;
 use raftlog_net::budget::{Budget, Share};
 use raftlog_net::streams::{self, PIECE_BYTES, Slots};
@@ -127,17 +128,14 @@ impl ConsumerRouter {
     pub(crate) async fn call(&self, request: Request, origin: &Origin) -> Result<(Answer, Share), Status> {
         let method = methods::name(&request);
         let kind = Kind::of(&request);
-        let changed = methods::changed_consumer(&request).cloned();
-        let force = methods::force(&request);
+        let command = audit::Command::of(&request);
         let latest = Instant::now() + CALL_MAX;
         let deadline = origin.answer_until().map_or(latest, |until| until.min(latest));
         let answer = timeout_at(deadline, self.within_limits(request, origin)).await;
         let answer = answer.unwrap_or_else(|_| Err(refusal::timed_out()));
         let answer = answer.map_err(|status| errors::for_client(kind, status));
-        match (&answer, changed) {
-            (Ok((answer, _)), Some(name)) if answer.decode().is_ok_and(|it| methods::is_audited(&it)) => {
-                audit_consumer(method, &name, force, identity(origin), origin.from);
-            }
+        match (&answer, command) {
+            (Ok((answer, _)), Some(command)) => command.audit(answer, origin),
             (Err(status), _) if status.code() == Code::PermissionDenied => {
                 self.node
                     .guard
@@ -165,6 +163,7 @@ impl ConsumerRouter {
         let mut share = self.answers.share_for(identity(origin).as_client(origin.from));
         let method = methods::name(&request);
         let is_pull = Kind::of(&request) == Kind::Pull;
+        let asks_for_subject = matches!(&request, Request::List(list) if list.subject.is_some());
         let message = if is_pull {
             self.pull(request, origin).await?
         } else {
@@ -172,6 +171,12 @@ impl ConsumerRouter {
             self.pass_on(request, &route, origin).await?
         };
         let mut answer = Answer { method, message };
+        if asks_for_subject
+            && let Response::List(list) = answer.decode()?
+            && list.consumers.iter().any(|it| it.queue.is_none())
+        {
+            return Err(errors::unknown_to_leader());
+        }
         let guard = &self.node.guard;
         if is_pull
             && guard.hides_operations_from(Some(identity(origin)))
@@ -257,11 +262,13 @@ impl ConsumerRouter {
             },
             timeout: origin.time.map(|(_, timeout)| timeout),
         };
+        let is_new = methods::is_after_level_4(request);
         let connection = self.forwarder.connection(leader)?;
         let (path, message) = methods::encode(request);
         let request = self.forwarder.request(message, hop, connection.uses_tls())?;
         let call = encoded::call(connection.channel, path, request);
         match self.forwarder.answer(leader, call).await {
+            Err(status) if status.code() == Code::Unimplemented && is_new => Err(errors::unknown_to_leader()),
             Err(status) if status.code() == Code::Unimplemented => {
                 Err(errors::feature_unavailable(Holdback::OldNode(leader.node)))
             }

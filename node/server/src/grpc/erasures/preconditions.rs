@@ -1,4 +1,4 @@
-//! What a cluster needs before it erases. Each refusal says how to get there.
+//! The conditions that a cluster has to meet before it erases. Each refusal says how to get there.
 
 use raftlog_core::Status;
 use raftlog_proto::{error, reason};

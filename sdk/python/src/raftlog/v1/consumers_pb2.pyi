@@ -41,6 +41,41 @@ CONSUMER_ORDER_LOG: ConsumerOrder.ValueType  # 2
 """All operations are one queue, whose subject is empty."""
 Global___ConsumerOrder: _TypeAlias = ConsumerOrder  # noqa: Y015
 
+class _SubjectState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _SubjectStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_SubjectState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    SUBJECT_STATE_UNSPECIFIED: _SubjectState.ValueType  # 0
+    SUBJECT_STATE_READY: _SubjectState.ValueType  # 1
+    """These four mean the same as in QueueState."""
+    SUBJECT_STATE_LEASED: _SubjectState.ValueType  # 2
+    SUBJECT_STATE_WAITING: _SubjectState.ValueType  # 3
+    SUBJECT_STATE_PARKED: _SubjectState.ValueType  # 4
+    SUBJECT_STATE_DONE: _SubjectState.ValueType  # 5
+    """The consumer has nothing left to do for the subject. Operations before its start count as done."""
+    SUBJECT_STATE_SCHEDULED: _SubjectState.ValueType  # 6
+    """The operation waits for the consumer's delay."""
+    SUBJECT_STATE_BEHIND: _SubjectState.ValueType  # 7
+    """The position has not reached the operation. With CONSUMER_ORDER_LOG, also: operations of other subjects come first."""
+
+class SubjectState(_SubjectState, metaclass=_SubjectStateEnumTypeWrapper): ...
+
+SUBJECT_STATE_UNSPECIFIED: SubjectState.ValueType  # 0
+SUBJECT_STATE_READY: SubjectState.ValueType  # 1
+"""These four mean the same as in QueueState."""
+SUBJECT_STATE_LEASED: SubjectState.ValueType  # 2
+SUBJECT_STATE_WAITING: SubjectState.ValueType  # 3
+SUBJECT_STATE_PARKED: SubjectState.ValueType  # 4
+SUBJECT_STATE_DONE: SubjectState.ValueType  # 5
+"""The consumer has nothing left to do for the subject. Operations before its start count as done."""
+SUBJECT_STATE_SCHEDULED: SubjectState.ValueType  # 6
+"""The operation waits for the consumer's delay."""
+SUBJECT_STATE_BEHIND: SubjectState.ValueType  # 7
+"""The position has not reached the operation. With CONSUMER_ORDER_LOG, also: operations of other subjects come first."""
+Global___SubjectState: _TypeAlias = SubjectState  # noqa: Y015
+
 class _ConsumerStall:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -133,6 +168,7 @@ class ConsumerSettings(_message.Message):
     MAX_ATTEMPTS_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     ATTEMPT_TIMEOUT_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     order: Global___ConsumerOrder.ValueType
     """Cannot be changed."""
     lease_timeout_milliseconds: _builtins.int
@@ -149,6 +185,10 @@ class ConsumerSettings(_message.Message):
     attempt_timeout_milliseconds: _builtins.int
     """A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
     hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+    """
+    delay_milliseconds: _builtins.int
+    """No operation is leased before its time plus this delay. 0 by default, and at most 400 days. Needs feature level 5. Version 0.3.0
+    ignores it, so a worker must not pull unless the answer to its declaration has at least its delay.
     """
     @_builtins.property
     def filter(self) -> Global___ConsumerFilter: ...
@@ -168,10 +208,11 @@ class ConsumerSettings(_message.Message):
         max_attempts: _builtins.int | None = ...,
         owner: _builtins.str | None = ...,
         attempt_timeout_milliseconds: _builtins.int | None = ...,
+        delay_milliseconds: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_delay_milliseconds", b"_delay_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["attempt_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds"]  # noqa: Y015
@@ -179,6 +220,8 @@ class ConsumerSettings(_message.Message):
     _WhichOneofArgType__backoff_max_milliseconds: _TypeAlias = _typing.Literal["_backoff_max_milliseconds", b"_backoff_max_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__backoff_min_milliseconds: _TypeAlias = _typing.Literal["backoff_min_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__backoff_min_milliseconds: _TypeAlias = _typing.Literal["_backoff_min_milliseconds", b"_backoff_min_milliseconds"]  # noqa: Y015
+    _WhichOneofReturnType__delay_milliseconds: _TypeAlias = _typing.Literal["delay_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__delay_milliseconds: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__lease_timeout_milliseconds: _TypeAlias = _typing.Literal["lease_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__lease_timeout_milliseconds: _TypeAlias = _typing.Literal["_lease_timeout_milliseconds", b"_lease_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__max_attempts: _TypeAlias = _typing.Literal["max_attempts"]  # noqa: Y015
@@ -191,6 +234,8 @@ class ConsumerSettings(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__backoff_max_milliseconds) -> _WhichOneofReturnType__backoff_max_milliseconds | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__backoff_min_milliseconds) -> _WhichOneofReturnType__backoff_min_milliseconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__delay_milliseconds) -> _WhichOneofReturnType__delay_milliseconds | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lease_timeout_milliseconds) -> _WhichOneofReturnType__lease_timeout_milliseconds | None: ...
     @_typing.overload
@@ -272,6 +317,7 @@ class Consumer(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     STATUS_FIELD_NUMBER: _builtins.int
     CAUSES_FIELD_NUMBER: _builtins.int
+    QUEUE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """1 to 128 of a-z, 0-9, dot, underscore and hyphen, beginning with a letter or digit."""
     @_builtins.property
@@ -282,6 +328,10 @@ class Consumer(_message.Message):
     def causes(self) -> Global___ConsumerCauses:
         """Absent in the answers of version 0.3.0."""
 
+    @_builtins.property
+    def queue(self) -> Global___SubjectProgress:
+        """Only in the answer to a ListConsumersRequest with a subject."""
+
     def __init__(
         self,
         *,
@@ -289,14 +339,59 @@ class Consumer(_message.Message):
         settings: Global___ConsumerSettings | None = ...,
         status: Global___ConsumerStatus | None = ...,
         causes: Global___ConsumerCauses | None = ...,
+        queue: Global___SubjectProgress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "settings", b"settings", "status", b"status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "queue", b"queue", "settings", b"settings", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "name", b"name", "settings", b"settings", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "name", b"name", "queue", b"queue", "settings", b"settings", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Consumer: _TypeAlias = Consumer  # noqa: Y015
+
+@_typing.final
+class SubjectProgress(_message.Message):
+    """How far a consumer is with one subject."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    ATTEMPTS_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
+    DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    OUT_OF_RANGE_FIELD_NUMBER: _builtins.int
+    state: Global___SubjectState.ValueType
+    index: _builtins.int
+    """The first operation of the subject that is not done, or 0 if all are."""
+    attempts: _builtins.int
+    """The failed attempts of that operation, and the error of the last."""
+    error: _builtins.str
+    worker: _builtins.str
+    """The worker that has the lease, or whose attempt has failed last. Empty if it has no name, or if the leader has changed since."""
+    due_time_micros: _builtins.int
+    """If the state is SCHEDULED: when the operation is due, as Unix time in microseconds."""
+    out_of_range: _builtins.bool
+    """No member keeps the operations from the index on, so it is unknown whether the subject has any there."""
+    def __init__(
+        self,
+        *,
+        state: Global___SubjectState.ValueType = ...,
+        index: _builtins.int = ...,
+        attempts: _builtins.int = ...,
+        error: _builtins.str = ...,
+        worker: _builtins.str = ...,
+        due_time_micros: _builtins.int = ...,
+        out_of_range: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "due_time_micros", b"due_time_micros", "error", b"error", "index", b"index", "out_of_range", b"out_of_range", "state", b"state", "worker", b"worker"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SubjectProgress: _TypeAlias = SubjectProgress  # noqa: Y015
 
 @_typing.final
 class ConsumerStatus(_message.Message):
@@ -319,12 +414,19 @@ class ConsumerStatus(_message.Message):
     PENDING_UNPARKED_FIELD_NUMBER: _builtins.int
     FAILING_FIELD_NUMBER: _builtins.int
     UNSERVED_QUEUES_FIELD_NUMBER: _builtins.int
+    SCHEDULED_FIELD_NUMBER: _builtins.int
+    NEXT_SCHEDULED_INDEX_FIELD_NUMBER: _builtins.int
+    NEXT_DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    PAUSED_FIELD_NUMBER: _builtins.int
+    REQUESTED_DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     """Operations up to this index are done, except those that are left in open queues."""
     pending: _builtins.int
-    """Number of operations that are not done. Absent until they are counted."""
+    """Number of operations that are due and not done. Absent until they are counted."""
     oldest_pending_index: _builtins.int
-    """The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3."""
+    """The oldest of them; 0 if none is known. The time is 0 as well if the operation is gone, or from before feature level 3.
+    With a delay, it is the time at which the operation became due.
+    """
     oldest_pending_time_micros: _builtins.int
     ready: _builtins.int
     """Numbers of open queues in each state."""
@@ -338,8 +440,8 @@ class ConsumerStatus(_message.Message):
     served_milliseconds: _builtins.int
     """How long this leader has served the consumer. It knows of no earlier pulls."""
     retention_used: _builtins.float
-    """How near the oldest pending operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be dropped at any
-    time, or is gone. 0 with --retain-all, and if nothing is pending.
+    """How near the oldest pending or scheduled operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be
+    dropped at any time, or is gone. 0 with --retain-all, and if there is no such operation.
     """
     next_kept_index: _builtins.int
     """If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
@@ -349,11 +451,20 @@ class ConsumerStatus(_message.Message):
     """Version 0.3.0 has none of the following fields.
 
     Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+    0 while the consumer is paused.
     """
     failing: _builtins.int
     """Number of failing queues: those that are not parked, and have attempts, an error or waits_for."""
     unserved_queues: _builtins.int
     """Number of ready queues that none of the present workers has in its filter."""
+    scheduled: _builtins.int
+    """Number of operations that wait for the delay. Absent until they are counted."""
+    next_scheduled_index: _builtins.int
+    """The first of them, and when it is due. Both are 0 if there is none, and may be 0 while operations are pending."""
+    next_due_time_micros: _builtins.int
+    paused: _builtins.bool
+    requested_delay_milliseconds: _builtins.int
+    """The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone."""
     def __init__(
         self,
         *,
@@ -374,19 +485,32 @@ class ConsumerStatus(_message.Message):
         pending_unparked: _builtins.int | None = ...,
         failing: _builtins.int = ...,
         unserved_queues: _builtins.int = ...,
+        scheduled: _builtins.int | None = ...,
+        next_scheduled_index: _builtins.int = ...,
+        next_due_time_micros: _builtins.int = ...,
+        paused: _builtins.bool = ...,
+        requested_delay_milliseconds: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "pending", b"pending", "pending_unparked", b"pending_unparked"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "pending", b"pending", "pending_unparked", b"pending_unparked", "requested_delay_milliseconds", b"requested_delay_milliseconds", "scheduled", b"scheduled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_kept_index", b"next_kept_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "retention_used", b"retention_used", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_due_time_micros", b"next_due_time_micros", "next_kept_index", b"next_kept_index", "next_scheduled_index", b"next_scheduled_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "paused", b"paused", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "requested_delay_milliseconds", b"requested_delay_milliseconds", "retention_used", b"retention_used", "scheduled", b"scheduled", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__pending: _TypeAlias = _typing.Literal["pending"]  # noqa: Y015
     _WhichOneofArgType__pending: _TypeAlias = _typing.Literal["_pending", b"_pending"]  # noqa: Y015
     _WhichOneofReturnType__pending_unparked: _TypeAlias = _typing.Literal["pending_unparked"]  # noqa: Y015
     _WhichOneofArgType__pending_unparked: _TypeAlias = _typing.Literal["_pending_unparked", b"_pending_unparked"]  # noqa: Y015
+    _WhichOneofReturnType__requested_delay_milliseconds: _TypeAlias = _typing.Literal["requested_delay_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__requested_delay_milliseconds: _TypeAlias = _typing.Literal["_requested_delay_milliseconds", b"_requested_delay_milliseconds"]  # noqa: Y015
+    _WhichOneofReturnType__scheduled: _TypeAlias = _typing.Literal["scheduled"]  # noqa: Y015
+    _WhichOneofArgType__scheduled: _TypeAlias = _typing.Literal["_scheduled", b"_scheduled"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__pending) -> _WhichOneofReturnType__pending | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__pending_unparked) -> _WhichOneofReturnType__pending_unparked | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__requested_delay_milliseconds) -> _WhichOneofReturnType__requested_delay_milliseconds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__scheduled) -> _WhichOneofReturnType__scheduled | None: ...
 
 Global___ConsumerStatus: _TypeAlias = ConsumerStatus  # noqa: Y015
 
@@ -441,6 +565,8 @@ class DeclareConsumerRequest(_message.Message):
     The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
     for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
     the filter are given up.
+
+    A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
     """
     worker: _builtins.str
     """The name of the worker that declares, as in its pulls."""
@@ -528,14 +654,21 @@ Global___GetConsumerResponse: _TypeAlias = GetConsumerResponse  # noqa: Y015
 class ListConsumersRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    SUBJECT_FIELD_NUMBER: _builtins.int
+    subject: _builtins.str
+    """Only the consumers whose filter has this subject, each with its queue. Version 0.3.0 ignores this, and answers without queues."""
     def __init__(
         self,
+        *,
+        subject: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_subject", b"_subject", "subject", b"subject"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_subject", b"_subject", "subject", b"subject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__subject: _TypeAlias = _typing.Literal["subject"]  # noqa: Y015
+    _WhichOneofArgType__subject: _TypeAlias = _typing.Literal["_subject", b"_subject"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__subject) -> _WhichOneofReturnType__subject | None: ...
 
 Global___ListConsumersRequest: _TypeAlias = ListConsumersRequest  # noqa: Y015
 
@@ -606,6 +739,7 @@ class PullRequest(_message.Message):
     FILTER_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     LAST_ANSWERED_FIELD_NUMBER: _builtins.int
+    DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leases: _builtins.int
     """Maximum number of leases, and of operations in each. At most 1,024; 0 means 1."""
@@ -623,6 +757,8 @@ class PullRequest(_message.Message):
     number of the last pull whose answer it has taken. The leases of the pulls in between never arrived, and are released at once.
     """
     last_answered: _builtins.int
+    delay_milliseconds: _builtins.int
+    """The delay that the worker has declared, if any. It tells a new leader whether an update may shorten the consumer's delay."""
     @_builtins.property
     def filter(self) -> Global___ConsumerFilter:
         """The filter that the worker has declared. It gets only operations within it."""
@@ -639,13 +775,19 @@ class PullRequest(_message.Message):
         filter: Global___ConsumerFilter | None = ...,
         number: _builtins.int = ...,
         last_answered: _builtins.int = ...,
+        delay_milliseconds: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "filter", b"filter", "wait_milliseconds", b"wait_milliseconds"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "_wait_milliseconds", b"_wait_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "wait_milliseconds", b"wait_milliseconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "filter", b"filter", "last_answered", b"last_answered", "leases", b"leases", "max_bytes", b"max_bytes", "max_operations", b"max_operations", "name", b"name", "number", b"number", "wait_milliseconds", b"wait_milliseconds", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds", "_wait_milliseconds", b"_wait_milliseconds", "delay_milliseconds", b"delay_milliseconds", "filter", b"filter", "last_answered", b"last_answered", "leases", b"leases", "max_bytes", b"max_bytes", "max_operations", b"max_operations", "name", b"name", "number", b"number", "wait_milliseconds", b"wait_milliseconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__delay_milliseconds: _TypeAlias = _typing.Literal["delay_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__delay_milliseconds: _TypeAlias = _typing.Literal["_delay_milliseconds", b"_delay_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__wait_milliseconds: _TypeAlias = _typing.Literal["wait_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__wait_milliseconds: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__delay_milliseconds) -> _WhichOneofReturnType__delay_milliseconds | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__wait_milliseconds) -> _WhichOneofReturnType__wait_milliseconds | None: ...
 
 Global___PullRequest: _TypeAlias = PullRequest  # noqa: Y015
@@ -995,15 +1137,21 @@ class DropOperationsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     QUEUES_FIELD_NUMBER: _builtins.int
+    INDEXES_FIELD_NUMBER: _builtins.int
     queues: _builtins.int
+    @_builtins.property
+    def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The indexes of the request that have had an effect. Version 0.3.0 leaves them out."""
+
     def __init__(
         self,
         *,
         queues: _builtins.int = ...,
+        indexes: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["queues", b"queues"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["indexes", b"indexes", "queues", b"queues"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1051,3 +1199,128 @@ class ResetConsumerResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ResetConsumerResponse: _TypeAlias = ResetConsumerResponse  # noqa: Y015
+
+@_typing.final
+class PauseConsumerRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PauseConsumerRequest: _TypeAlias = PauseConsumerRequest  # noqa: Y015
+
+@_typing.final
+class PauseConsumerResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSUMER_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def consumer(self) -> Global___Consumer: ...
+    def __init__(
+        self,
+        *,
+        consumer: Global___Consumer | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumer", b"consumer"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumer", b"consumer"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PauseConsumerResponse: _TypeAlias = PauseConsumerResponse  # noqa: Y015
+
+@_typing.final
+class ResumeConsumerRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResumeConsumerRequest: _TypeAlias = ResumeConsumerRequest  # noqa: Y015
+
+@_typing.final
+class ResumeConsumerResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSUMER_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def consumer(self) -> Global___Consumer: ...
+    def __init__(
+        self,
+        *,
+        consumer: Global___Consumer | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumer", b"consumer"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumer", b"consumer"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResumeConsumerResponse: _TypeAlias = ResumeConsumerResponse  # noqa: Y015
+
+@_typing.final
+class RedeliverRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    SUBJECT_FIELD_NUMBER: _builtins.int
+    FROM_INDEX_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    subject: _builtins.str
+    """An empty subject is the queue of the operations without one."""
+    from_index: _builtins.int
+    """The operations of the subject from this index on come again. At least 1, and at most the position."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        subject: _builtins.str = ...,
+        from_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_index", b"from_index", "name", b"name", "subject", b"subject"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RedeliverRequest: _TypeAlias = RedeliverRequest  # noqa: Y015
+
+@_typing.final
+class RedeliverResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUES_FIELD_NUMBER: _builtins.int
+    queues: _builtins.int
+    """1, or 0 if the queue had all these operations still to deliver."""
+    def __init__(
+        self,
+        *,
+        queues: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queues", b"queues"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RedeliverResponse: _TypeAlias = RedeliverResponse  # noqa: Y015

@@ -10,7 +10,7 @@ class ConsumersStub(object):
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     def __init__(self, channel):
@@ -69,6 +69,21 @@ class ConsumersStub(object):
                 request_serializer=raftlog_dot_v1_dot_consumers__pb2.ResetConsumerRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_consumers__pb2.ResetConsumerResponse.FromString,
                 )
+        self.PauseConsumer = channel.unary_unary(
+                '/raftlog.v1.Consumers/PauseConsumer',
+                request_serializer=raftlog_dot_v1_dot_consumers__pb2.PauseConsumerRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_consumers__pb2.PauseConsumerResponse.FromString,
+                )
+        self.ResumeConsumer = channel.unary_unary(
+                '/raftlog.v1.Consumers/ResumeConsumer',
+                request_serializer=raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerResponse.FromString,
+                )
+        self.Redeliver = channel.unary_unary(
+                '/raftlog.v1.Consumers/Redeliver',
+                request_serializer=raftlog_dot_v1_dot_consumers__pb2.RedeliverRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_consumers__pb2.RedeliverResponse.FromString,
+                )
 
 
 class ConsumersServicer(object):
@@ -76,7 +91,7 @@ class ConsumersServicer(object):
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     def DeclareConsumer(self, request, context):
@@ -149,6 +164,27 @@ class ConsumersServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PauseConsumer(self, request, context):
+        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResumeConsumer(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Redeliver(self, request, context):
+        """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+        position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ConsumersServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -202,6 +238,21 @@ def add_ConsumersServicer_to_server(servicer, server):
                     request_deserializer=raftlog_dot_v1_dot_consumers__pb2.ResetConsumerRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_consumers__pb2.ResetConsumerResponse.SerializeToString,
             ),
+            'PauseConsumer': grpc.unary_unary_rpc_method_handler(
+                    servicer.PauseConsumer,
+                    request_deserializer=raftlog_dot_v1_dot_consumers__pb2.PauseConsumerRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_consumers__pb2.PauseConsumerResponse.SerializeToString,
+            ),
+            'ResumeConsumer': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResumeConsumer,
+                    request_deserializer=raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerResponse.SerializeToString,
+            ),
+            'Redeliver': grpc.unary_unary_rpc_method_handler(
+                    servicer.Redeliver,
+                    request_deserializer=raftlog_dot_v1_dot_consumers__pb2.RedeliverRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_consumers__pb2.RedeliverResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'raftlog.v1.Consumers', rpc_method_handlers)
@@ -214,7 +265,7 @@ class Consumers(object):
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     @staticmethod
@@ -384,5 +435,56 @@ class Consumers(object):
         return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Consumers/ResetConsumer',
             raftlog_dot_v1_dot_consumers__pb2.ResetConsumerRequest.SerializeToString,
             raftlog_dot_v1_dot_consumers__pb2.ResetConsumerResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def PauseConsumer(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Consumers/PauseConsumer',
+            raftlog_dot_v1_dot_consumers__pb2.PauseConsumerRequest.SerializeToString,
+            raftlog_dot_v1_dot_consumers__pb2.PauseConsumerResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ResumeConsumer(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Consumers/ResumeConsumer',
+            raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerRequest.SerializeToString,
+            raftlog_dot_v1_dot_consumers__pb2.ResumeConsumerResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Redeliver(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Consumers/Redeliver',
+            raftlog_dot_v1_dot_consumers__pb2.RedeliverRequest.SerializeToString,
+            raftlog_dot_v1_dot_consumers__pb2.RedeliverResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

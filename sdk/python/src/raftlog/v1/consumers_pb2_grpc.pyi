@@ -31,7 +31,7 @@ class ConsumersStub:
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     @_typing.overload
@@ -60,6 +60,13 @@ class ConsumersStub:
     """Counts the next operation of queues that have failed as done. A queue whose operations are gone continues with those that are kept."""
     ResetConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ResetConsumerRequest, _consumers_pb2.ResetConsumerResponse]
     """Sets a new start, and forgets all queues and leases."""
+    PauseConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.PauseConsumerRequest, _consumers_pb2.PauseConsumerResponse]
+    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+    ResumeConsumer: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ResumeConsumerRequest, _consumers_pb2.ResumeConsumerResponse]
+    Redeliver: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.RedeliverRequest, _consumers_pb2.RedeliverResponse]
+    """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+    position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+    """
 
 @_typing.type_check_only
 class ConsumersAsyncStub(ConsumersStub):
@@ -67,7 +74,7 @@ class ConsumersAsyncStub(ConsumersStub):
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -93,13 +100,20 @@ class ConsumersAsyncStub(ConsumersStub):
     """Counts the next operation of queues that have failed as done. A queue whose operations are gone continues with those that are kept."""
     ResetConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ResetConsumerRequest, _consumers_pb2.ResetConsumerResponse]  # type: ignore[assignment]
     """Sets a new start, and forgets all queues and leases."""
+    PauseConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.PauseConsumerRequest, _consumers_pb2.PauseConsumerResponse]  # type: ignore[assignment]
+    """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+    ResumeConsumer: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ResumeConsumerRequest, _consumers_pb2.ResumeConsumerResponse]  # type: ignore[assignment]
+    Redeliver: _aio.UnaryUnaryMultiCallable[_consumers_pb2.RedeliverRequest, _consumers_pb2.RedeliverResponse]  # type: ignore[assignment]
+    """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+    position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+    """
 
 class ConsumersServicer(metaclass=_abc_1.ABCMeta):
     """Named positions in the log that workers share, for clients, on any node. A follower forwards each call to the leader. All calls need
     feature level 4, and fail with FEATURE_UNAVAILABLE below it.
 
     Each subject is a queue with at most one lease at a time, so workers compete while each subject stays in order. Delivery is at least
-    once. Declare, Delete, Retry, Drop and Reset are answered when they are committed. No answer shows an outdated status.
+    once. Calls that change a consumer for its owner are answered when they are committed. No answer shows an outdated status.
     """
 
     @_abc_1.abstractmethod
@@ -183,5 +197,30 @@ class ConsumersServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_consumers_pb2.ResetConsumerResponse, _abc.Awaitable[_consumers_pb2.ResetConsumerResponse]]:
         """Sets a new start, and forgets all queues and leases."""
+
+    @_abc_1.abstractmethod
+    def PauseConsumer(
+        self,
+        request: _consumers_pb2.PauseConsumerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_consumers_pb2.PauseConsumerResponse, _abc.Awaitable[_consumers_pb2.PauseConsumerResponse]]:
+        """Gives no new leases until ResumeConsumer. Running leases finish, and a declaration does not resume. Needs feature level 5."""
+
+    @_abc_1.abstractmethod
+    def ResumeConsumer(
+        self,
+        request: _consumers_pb2.ResumeConsumerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_consumers_pb2.ResumeConsumerResponse, _abc.Awaitable[_consumers_pb2.ResumeConsumerResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def Redeliver(
+        self,
+        request: _consumers_pb2.RedeliverRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_consumers_pb2.RedeliverResponse, _abc.Awaitable[_consumers_pb2.RedeliverResponse]]:
+        """Delivers the operations of one subject again, once a running lease has ended. It never skips an operation. It is refused beyond the
+        position, outside the filter, with CONSUMER_ORDER_LOG, and if no further queue can be opened.
+        """
 
 def add_ConsumersServicer_to_server(servicer: ConsumersServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

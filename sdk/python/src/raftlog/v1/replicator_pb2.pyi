@@ -390,6 +390,9 @@ class ConsumerCall(_message.Message):
     RETRY_FIELD_NUMBER: _builtins.int
     DROP_FIELD_NUMBER: _builtins.int
     RESET_FIELD_NUMBER: _builtins.int
+    PAUSE_FIELD_NUMBER: _builtins.int
+    RESUME_FIELD_NUMBER: _builtins.int
+    REDELIVER_FIELD_NUMBER: _builtins.int
     member_id: _builtins.int
     """Only the replicator that is paired with this member answers."""
     commit_index: _builtins.int
@@ -416,6 +419,12 @@ class ConsumerCall(_message.Message):
     def drop(self) -> _consumers_pb2.DropOperationsRequest: ...
     @_builtins.property
     def reset(self) -> _consumers_pb2.ResetConsumerRequest: ...
+    @_builtins.property
+    def pause(self) -> _consumers_pb2.PauseConsumerRequest: ...
+    @_builtins.property
+    def resume(self) -> _consumers_pb2.ResumeConsumerRequest: ...
+    @_builtins.property
+    def redeliver(self) -> _consumers_pb2.RedeliverRequest: ...
     def __init__(
         self,
         *,
@@ -432,12 +441,15 @@ class ConsumerCall(_message.Message):
         retry: _consumers_pb2.RetryQueuesRequest | None = ...,
         drop: _consumers_pb2.DropOperationsRequest | None = ...,
         reset: _consumers_pb2.ResetConsumerRequest | None = ...,
+        pause: _consumers_pb2.PauseConsumerRequest | None = ...,
+        resume: _consumers_pb2.ResumeConsumerRequest | None = ...,
+        redeliver: _consumers_pb2.RedeliverRequest | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pull", b"pull", "queues", b"queues", "request", b"request", "reset", b"reset", "retry", b"retry"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pull", b"pull", "queues", b"queues", "request", b"request", "reset", b"reset", "retry", b"retry"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "caller", b"caller", "commit_index", b"commit_index", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "member_id", b"member_id", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "request", b"request", "reset", b"reset", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset"]  # noqa: Y015
+    _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset", "pause", "resume", "redeliver"]  # noqa: Y015
     _WhichOneofArgType_request: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_request) -> _WhichOneofReturnType_request | None: ...
 
@@ -511,6 +523,9 @@ class ConsumerAnswer(_message.Message):
     RETRY_FIELD_NUMBER: _builtins.int
     DROP_FIELD_NUMBER: _builtins.int
     RESET_FIELD_NUMBER: _builtins.int
+    PAUSE_FIELD_NUMBER: _builtins.int
+    RESUME_FIELD_NUMBER: _builtins.int
+    REDELIVER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def declare(self) -> _consumers_pb2.DeclareConsumerResponse: ...
     @_builtins.property
@@ -531,6 +546,12 @@ class ConsumerAnswer(_message.Message):
     def drop(self) -> _consumers_pb2.DropOperationsResponse: ...
     @_builtins.property
     def reset(self) -> _consumers_pb2.ResetConsumerResponse: ...
+    @_builtins.property
+    def pause(self) -> _consumers_pb2.PauseConsumerResponse: ...
+    @_builtins.property
+    def resume(self) -> _consumers_pb2.ResumeConsumerResponse: ...
+    @_builtins.property
+    def redeliver(self) -> _consumers_pb2.RedeliverResponse: ...
     def __init__(
         self,
         *,
@@ -544,12 +565,15 @@ class ConsumerAnswer(_message.Message):
         retry: _consumers_pb2.RetryQueuesResponse | None = ...,
         drop: _consumers_pb2.DropOperationsResponse | None = ...,
         reset: _consumers_pb2.ResetConsumerResponse | None = ...,
+        pause: _consumers_pb2.PauseConsumerResponse | None = ...,
+        resume: _consumers_pb2.ResumeConsumerResponse | None = ...,
+        redeliver: _consumers_pb2.RedeliverResponse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pull", b"pull", "queues", b"queues", "reset", b"reset", "response", b"response", "retry", b"retry"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "reset", b"reset", "response", b"response", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pull", b"pull", "queues", b"queues", "reset", b"reset", "response", b"response", "retry", b"retry"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "declare", b"declare", "delete", b"delete", "drop", b"drop", "get", b"get", "list", b"list", "pause", b"pause", "pull", b"pull", "queues", b"queues", "redeliver", b"redeliver", "reset", b"reset", "response", b"response", "resume", b"resume", "retry", b"retry"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_response: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset"]  # noqa: Y015
+    _WhichOneofReturnType_response: _TypeAlias = _typing.Literal["declare", "get", "list", "delete", "pull", "acknowledge", "queues", "retry", "drop", "reset", "pause", "resume", "redeliver"]  # noqa: Y015
     _WhichOneofArgType_response: _TypeAlias = _typing.Literal["response", b"response"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_response) -> _WhichOneofReturnType_response | None: ...
 

@@ -33,7 +33,7 @@ const CONCURRENT_ERASURES: usize = 32;
 const PASS_TIMEOUT: Duration = Duration::from_mins(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a reader of the figures has to know.
+/// The notes for a reader of the figures.
 pub(super) fn note() -> String {
     format!(
         "The case erasure has {REPETITIONS} values in each round, from the same member. Written bytes are those of node and replicator, \
@@ -76,7 +76,7 @@ struct Day {
     order_bytes: u64,
 }
 
-/// What it took to carry out erasures.
+/// The cost of carrying out erasures.
 struct Cost {
     mebibytes: f64,
     replaced: Chunks,
@@ -242,11 +242,12 @@ impl History {
         Box::pin(self.erase(requests)).await?;
         let seconds = began.elapsed().as_secs_f64();
         wait_until_quiet(&mut self.cluster.servers).await?;
+        // Each pass seals its `$erase` operations into a new chunk, and nothing else is appended meanwhile.
+        let passes = self.chunks().count() - chunks.count();
         Ok(Cost {
             mebibytes: mebibytes(self.cluster.servers.written_bytes()? - written),
             replaced: chunks.replaced_in(&self.chunks()),
-            // Each pass seals its `$erase` operations into a new chunk, and nothing else is appended meanwhile.
-            passes: self.chunks().count() - chunks.count(),
+            passes,
             seconds,
         })
     }
@@ -335,7 +336,8 @@ async fn load_during(cluster: &Cluster, work: impl Future<Output = Result<()>>) 
 
 /// Returns the numbers of committed and of failed appends.
 async fn append_until(stop: Arc<AtomicBool>, client: Client, mut number: u64) -> (u64, u64) {
-    let (mut committed, mut failed) = (0, 0);
+    let mut committed = 0;
+    let mut failed = 0;
     while !stop.load(Ordering::Relaxed) {
         let append = Append::new([Event::new(number).into_operation()]);
         match client.append(append).await {

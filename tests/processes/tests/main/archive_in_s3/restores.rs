@@ -119,14 +119,21 @@ impl Rig {
         let Self { cluster, s3, .. } = self;
         let session = cluster.client(patient()).session("writer", 1).expect("a session");
         let (stop, writing) = oneshot::channel::<()>();
+        // A member that is killed may miss two of the frequent snapshots, and then lacks the beginning of the log. The writer knows all of it.
         let writer = tokio::spawn(async move {
+            let mut log = Vec::new();
             for number in (1_u64..).take_while(|_| !stop.is_closed()) {
-                session
-                    .submit(format!("put key-{number} {number}"))
-                    .await
-                    .expect("it is committed");
+                let data = format!("put key-{number} {number}");
+                let committed = session.submit(data.clone()).await.expect("it is committed");
+                assert_eq!(committed.index, number);
+                log.push(Logged {
+                    index: committed.index,
+                    term: committed.term,
+                    data: data.into(),
+                });
                 sleep(Duration::from_millis(5)).await;
             }
+            log
         });
         let proxy = servers::unreliable_proxy(s3.port()).await;
         let flags = [
@@ -163,12 +170,7 @@ impl Rig {
         }
         cluster.wait_until_ready().await;
         drop(writing);
-        writer.await.expect("the writer succeeds");
-        let log = cluster
-            .settled_logs(&cluster.numbers())
-            .await
-            .remove(&1)
-            .expect("node 1");
+        let log = writer.await.expect("the writer succeeds");
         eventually("the archivers to have all operations", async || {
             let listed = json(&s3.archive(cluster, &["list", URL, "-o", "json"]).await);
             let is_whole = listed["restorable_from"] == 1 && listed["restorable_to"] == log.len();

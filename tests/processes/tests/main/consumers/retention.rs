@@ -97,6 +97,10 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
         .await
         .json(200);
     assert_eq!(behind.consume(1).await, [index]);
+    behind
+        .ask("POST /redeliver", json!({"subject": "old/a", "from": 1}))
+        .await
+        .problem(410, "OUT_OF_RANGE");
     behind.wait_for(json!({"stalled": null, "pending": 0})).await;
 
     assert_eq!(

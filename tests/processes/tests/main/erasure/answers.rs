@@ -26,7 +26,7 @@ use super::{
 use crate::consumers::Consumer;
 use crate::http_api::client::{Http, Open};
 
-/// What these calls return before the erasure.
+/// The data that these calls return before the erasure.
 const REVEALING: &[(&str, &[&str])] = &[
     ("OperationLog/Watch", &[DATA, HEADER]),
     ("OperationLog/Read", &[DATA, HEADER]),
@@ -61,6 +61,7 @@ const WITHOUT_DATA: &[&str] = &[
     "Consumers/DeleteConsumer",
     "Consumers/RetryQueues",
     "Consumers/DropOperations",
+    "Consumers/Redeliver",
     "ResultLog/GetResultHashes",
     "Erasures/Erase",
     "Cluster/Bootstrap",
@@ -346,6 +347,13 @@ impl Caller {
                 )
                 .await
             }
+            "Consumers/PauseConsumer" | "Consumers/ResumeConsumer" => {
+                // Both requests have the same fields, and the table has the pause first.
+                let request = v1::PauseConsumerRequest {
+                    name: PARKED.to_owned(),
+                };
+                rpc(self.node, name, request).await
+            }
             "Consumers/ListQueues" => rpc(self.node, name, queues).await,
             "Replicator/CallConsumers" => {
                 let request = v1::ConsumerCall {
@@ -515,6 +523,7 @@ impl Caller {
             }
             "GET /v1/operations" => (format!("?from={index}"), Value::Null),
             "GET /v1/subjects" => (format!("?data=true&prefix={SUBJECT}"), Value::Null),
+            "GET /v1/consumers" => (format!("?subject={SUBJECT}"), Value::Null),
             "POST /v1/query" => (String::new(), json!(index)),
             "POST /v1/consumers/{name}/pull" => {
                 let lease = Consumer::new(&http, WARM).lease("max=9").await;
@@ -525,6 +534,13 @@ impl Caller {
             "POST /v1/consumers/{name}/ack" => (String::new(), json!({"acks": []})),
             "POST /v1/consumers/{name}/retry" => (String::new(), json!({"subjects": [OTHER]})),
             "POST /v1/consumers/{name}/drop" => (String::new(), json!({"indexes": [1]})),
+            "POST /v1/consumers/{name}/redeliver" => {
+                consumer = "redelivered";
+                Consumer::new(&http, consumer)
+                    .ask("PUT", json!({"start": "new"}))
+                    .await;
+                (String::new(), json!({"subject": SUBJECT, "from": index}))
+            }
             "POST /v1/consumers/{name}/reset" | "DELETE /v1/consumers/{name}" => {
                 consumer = "spare";
                 let start = json!({"start": "first"});
@@ -550,7 +566,8 @@ impl Caller {
             | "GET /openapi.json"
             | "GET /v1/status"
             | "GET /v1/operations/{index}"
-            | "GET /v1/consumers"
+            | "POST /v1/consumers/{name}/pause"
+            | "POST /v1/consumers/{name}/resume"
             | "GET /v1/consumers/{name}"
             | "GET /v1/consumers/{name}/queues" => (String::new(), Value::Null),
             _ => panic!("{route} may return erased data: let this test ask for it"),

@@ -127,7 +127,7 @@ async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
     log
 }
 
-/// What an erasure of [`SUBJECT`] makes of these operations.
+/// These operations after an erasure of [`SUBJECT`].
 fn with_stubs(mut log: Vec<LoggedOperation>) -> Vec<LoggedOperation> {
     for operation in log.iter_mut().filter(|it| it.subject == SUBJECT) {
         operation.data = "erased".into();

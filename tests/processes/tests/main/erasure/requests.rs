@@ -1,4 +1,4 @@
-//! What is refused, what is counted, and who may erase.
+//! The refusals, counts and permissions of erasures.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

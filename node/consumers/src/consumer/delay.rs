@@ -1,0 +1,80 @@
+//! Holds operations back until the consumer's delay has passed.
+//!
+//! Times never decrease along the log, so the position simply waits before the first scheduled match, and later ones cost nothing. An open
+//! queue can have scheduled operations only if the delay has grown, or a new leader's time is behind. Each lease checks for that.
+//!
+//! Only the node's reports of the time of the log make an operation due. No clock of the replicator does.
+
+use std::sync::Arc;
+
+use raftlog_time::UnixMicros;
+
+use super::Consumer;
+use super::queue::{Cached, Queue, State};
+use super::queues::List;
+use crate::{AT_ONCE, Context};
+
+impl Consumer {
+    /// The operations whose time is at most this are due.
+    pub(super) fn due_through(&self, context: &Context) -> UnixMicros {
+        if self.settings.delay.is_zero() {
+            return UnixMicros(u64::MAX);
+        }
+        let reported = context.log_clock.map_or(0, |clock| clock.reported.0);
+        let delay = u64::try_from(self.settings.delay.as_micros()).unwrap_or(u64::MAX);
+        UnixMicros(reported.saturating_sub(delay))
+    }
+
+    /// When an operation with this time is due. The time 0 means "unknown", and stays 0.
+    pub(super) fn due_time(&self, time: UnixMicros) -> UnixMicros {
+        if time.0 == 0 {
+            time
+        } else {
+            time + self.settings.delay
+        }
+    }
+
+    /// Asks for a poll if the node's latest report has made an operation due.
+    pub(crate) fn time_reported(&mut self, context: &Context) {
+        let due_through = self.due_through(context);
+        let has_due_match = self
+            .ahead
+            .first_scheduled()
+            .is_some_and(|(_, time)| time <= due_through);
+        if has_due_match || self.queues.due(List::Scheduled, due_through.0).is_some() {
+            self.deadline = AT_ONCE;
+        }
+    }
+
+    /// Makes the operations that have become due available for leases.
+    pub(super) fn release_due(&mut self, context: &Context) {
+        let due_through = self.due_through(context);
+        self.ahead.release(due_through, &self.settings);
+        while let Some(subject) = self.queues.due(List::Scheduled, due_through.0) {
+            let ready = self.queues.next_turn();
+            self.queues.edit(&subject, |queue| queue.state = ready);
+        }
+    }
+
+    /// Has a queue that was chosen for a lease wait if its next operation is not due. Returns whether it waits.
+    pub(super) fn postpone_if_scheduled(&mut self, subject: &Arc<str>, due_through: UnixMicros) -> bool {
+        let first = self
+            .queues
+            .all()
+            .get(subject)
+            .and_then(|queue| queue.cached.front());
+        let Some(time) = first.map(Cached::time).filter(|time| *time > due_through) else {
+            return false;
+        };
+        self.queues.edit(subject, |queue| {
+            queue.state = State::Scheduled { time };
+            queue.rewind();
+        });
+        true
+    }
+
+    /// Whether only the delay keeps an open queue from its next lease.
+    pub(super) fn is_scheduled(&self, queue: &Queue, context: &Context) -> bool {
+        !queue.is_leased() && !queue.has_failed() && queue.time > self.due_through(context)
+    }
+}

@@ -1,0 +1,81 @@
+//! The lines of the audit log for commands about consumers.
+
+use raftlog_access::{Force, audit_consumer};
+use raftlog_consumers::{Request, Response, changed_consumer};
+
+use super::identity;
+use super::methods::Answer;
+use crate::grpc::origin::Origin;
+
+/// The parts of a request that its line has.
+pub(super) struct Command {
+    consumer: String,
+    target: Option<String>,
+    force: Force,
+}
+
+impl Command {
+    /// `None` if the request is no command.
+    pub(super) fn of(request: &Request) -> Option<Self> {
+        let target = match request {
+            Request::Redeliver(request) => Some(format!(
+                "subject {:?} from index {}",
+                request.subject, request.from_index
+            )),
+            _ => None,
+        };
+        let force = match request {
+            Request::Retry(request) if request.force => Force::Used,
+            Request::Drop(request) if request.force => Force::Used,
+            _ => Force::Unused,
+        };
+        Some(Self {
+            consumer: changed_consumer(request)?.clone(),
+            target,
+            force,
+        })
+    }
+
+    /// Writes the line, if the command belongs in the audit log.
+    pub(super) fn audit(self, answer: &Answer, origin: &Origin) {
+        let target = match answer.decode().ok().filter(is_audited) {
+            Some(Response::Drop(response)) => listed(&response.indexes),
+            Some(_) => self.target,
+            None => return,
+        };
+        audit_consumer(
+            answer.method,
+            &self.consumer,
+            target.as_deref(),
+            self.force,
+            identity(origin),
+            origin.from,
+        );
+    }
+}
+
+/// A declaration is audited if it has created its consumer, and a command about queues if it has changed any.
+fn is_audited(response: &Response) -> bool {
+    match response {
+        Response::Declare(response) => response.created,
+        Response::Retry(response) => response.queues > 0,
+        Response::Drop(response) => response.queues > 0,
+        Response::Redeliver(response) => response.queues > 0,
+        Response::Delete(_) | Response::Reset(_) | Response::Pause(_) | Response::Resume(_) => true,
+        Response::Get(_)
+        | Response::List(_)
+        | Response::Queues(_)
+        | Response::Pull(_)
+        | Response::Acknowledge(_) => false,
+    }
+}
+
+/// `None` if there are no indexes, as in the answers of version 0.3.0.
+fn listed(indexes: &[u64]) -> Option<String> {
+    let texts: Vec<_> = indexes.iter().map(u64::to_string).collect();
+    match texts.as_slice() {
+        [] => None,
+        [only] => Some(format!("index {only}")),
+        several => Some(format!("indexes {}", several.join(" "))),
+    }
+}
