@@ -7,7 +7,7 @@ CREATE TABLE outbox (
     position bigint GENERATED ALWAYS AS IDENTITY UNIQUE,
     subject  text NOT NULL CHECK (subject ~ '^orders/[!-~]{1,200}$'),
     type     text NOT NULL CHECK (type ~ '^[a-z-]{1,64}$'),
-    data     text NOT NULL CHECK (octet_length(data) BETWEEN 1 AND 4096)
+    data     text NOT NULL CHECK (octet_length(data) BETWEEN 1 AND 4096) CHECK (data::jsonb IS NOT NULL)
 );
 
 CREATE TABLE reminders (

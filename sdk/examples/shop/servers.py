@@ -79,12 +79,18 @@ class Process:
         self._child.kill()
         self._child.wait()
 
-    def supervise(self) -> None:
-        """Starts it again if it has given up during an outage. Any other end is a failure."""
+    def has_succeeded(self) -> bool:
+        """Whether it has ended with 0. Starts it again if it has given up during an outage."""
         code = self._child.poll()
-        assert code in (None, os.EX_TEMPFAIL), f"{self.command} has ended with {code}"
-        if code is not None:
+        assert code in (None, os.EX_OK, os.EX_TEMPFAIL), f"{self.command} has ended with {code}"
+        if code == os.EX_TEMPFAIL:
             self.start()
+        return code == os.EX_OK
+
+    def supervise(self) -> None:
+        """Keeps a service running. Any end outside an outage is a failure."""
+        has_ended = self.has_succeeded()
+        assert not has_ended, f"{self.command} has ended with 0"
 
 
 def loopback(port: int) -> str:

@@ -166,10 +166,13 @@ class Races(ShopTest):
 
         with self.assertRaises(psycopg.errors.CheckViolation):
             outbox.place(self.db, "line\nbreak", "ann")
+        for data in ("no JSON", json.dumps("\0")):
+            with self.assertRaises(psycopg.DataError):
+                self.db.execute("INSERT INTO outbox (subject, type, data) VALUES ('orders/1', 'placed', %s)", [data])
         self.erase(subjects=[outbox.MARKER])
         self.assertRaisesRegex(ValueError, "was erased", self.drain_outbox)
         self.client.append("[]", subject=outbox.MARKER)
-        largest = "SELECT 'orders/' || repeat('x', 200), repeat('x', 64), repeat('x', 4096) FROM generate_series(1, %s)"
+        largest = "SELECT 'orders/' || repeat('x', 200), repeat('x', 64), repeat('1', 4096) FROM generate_series(1, %s)"
         self.db.execute(f"INSERT INTO outbox (subject, type, data) {largest}", [outbox.BATCH_ROWS])
         self.drain_outbox()
         self.assertEqual(len(self.client.read(prefixes="orders/x").operations), outbox.BATCH_ROWS)
@@ -240,7 +243,9 @@ class Kills(ShopTest):
         self.wait(prefix, lambda: self.client.read(prefixes=prefix, from_index=after + 1, limit=1).operations)
 
     def wait_for_projection(self, version: str, expected: dict[str, str]) -> None:
-        self.shop(f"publish {version}")
+        publish = servers.Process(*self.command(f"publish {version}"))
+        self.cleanup.callback(publish.kill)
+        self.wait(f"the projection {version}", publish.has_succeeded)
         table = {subject: rest for subject, *rest in self.rows("SELECT subject, state, events FROM shop.orders")}
         self.assertEqual(table, {order: [kinds.split()[-1], len(kinds.split())] for order, kinds in expected.items()})
 

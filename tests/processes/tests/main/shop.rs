@@ -36,7 +36,7 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let servers = binaries::path("raft-node")
         .parent()
         .expect("a binary is in a directory");
-    let _room = Room::for_members(3).await;
+    let _room = Room::for_heavy_load().await;
     let ports = Ports::claim();
     let mut command = python.command("sdk/examples/shop/test_shop.py");
     command.push(servers.display().to_string());
