@@ -70,6 +70,14 @@ impl Printed {
     }
 }
 
+/// The treatment of a line whose `operation` or `operation_hex` differs from its `data` or `data_base64`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Conflict {
+    Refuse,
+    /// Scripts for raftctl 0.3.0 change only the fields that it prints.
+    OperationWins,
+}
+
 /// Other fields are ignored.
 #[derive(Deserialize)]
 struct Object {
@@ -98,7 +106,9 @@ struct Object {
 
 /// The operations in a line, for a state machine: without stubs, indexes and times.
 pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>, Invalid> {
-    let whole = parse(line)?.into_iter().filter(|printed| !printed.erased);
+    let whole = parse_with(line, Conflict::OperationWins)?
+        .into_iter()
+        .filter(|printed| !printed.erased);
     let applied = whole.map(|printed| AppliedOperation {
         data: printed.data,
         subject: printed.subject,
@@ -111,6 +121,10 @@ pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>, Invalid> 
 
 /// The operations and stubs in a line.
 pub(crate) fn parse(line: &[u8]) -> Result<Vec<Printed>, Invalid> {
+    parse_with(line, Conflict::Refuse)
+}
+
+fn parse_with(line: &[u8], conflict: Conflict) -> Result<Vec<Printed>, Invalid> {
     let line = line.trim_ascii();
     let json = line.strip_prefix(b"data:").unwrap_or(line).trim_ascii_start();
     if json.is_empty() || EVENT_FIELDS.iter().any(|field| line.starts_with(field)) {
@@ -120,21 +134,27 @@ pub(crate) fn parse(line: &[u8]) -> Result<Vec<Printed>, Invalid> {
         return Err(Invalid::NoObject);
     }
     let mut found = Vec::new();
-    serde_json::from_slice::<Object>(json)?.add_to(&mut found)?;
+    serde_json::from_slice::<Object>(json)?.add_to(&mut found, conflict)?;
     Ok(found)
 }
 
 impl Object {
-    fn add_to(mut self, found: &mut Vec<Printed>) -> Result<(), Invalid> {
+    fn add_to(mut self, found: &mut Vec<Printed>, conflict: Conflict) -> Result<(), Invalid> {
         if let Some(objects) = self.operations.take() {
-            return objects.into_iter().try_for_each(|object| object.add_to(found));
+            return objects
+                .into_iter()
+                .try_for_each(|object| object.add_to(found, conflict));
         }
         // An object without an index is data that a user has not written as a string.
         if let Some(inner) = self.operation.take_if(|inner| inner.get("index").is_some()) {
-            return serde_json::from_value::<Self>(inner)?.add_to(found);
+            return serde_json::from_value::<Self>(inner)?.add_to(found, conflict);
         }
         if self.leader_address.is_some() {
             return Err(Invalid::Submitted);
+        }
+        if conflict == Conflict::OperationWins && (self.operation.is_some() || self.operation_hex.is_some()) {
+            self.data = None;
+            self.data_base64 = None;
         }
         let erased = self.erased == Some(true);
         let data = match (self.take_data()?, &self.detail) {
@@ -193,6 +213,17 @@ mod tests {
     }
 
     #[test]
+    fn a_changed_operation_wins_for_a_state_machine_but_not_in_an_import() {
+        for line in [
+            r#"{"operation":"b","data":"a"}"#,
+            r#"{"operation_hex":"62","data_base64":"/w=="}"#,
+        ] {
+            assert_eq!(operations(line.as_bytes()).unwrap()[0].data, "b");
+            assert!(matches!(parse(line.as_bytes()), Err(Invalid::Ambiguous)));
+        }
+    }
+
+    #[test]
     fn all_reads_give_the_same_operation() {
         let attributes =
             r#""index":7,"subject":"s","headers":{"h":"v"},"time":null,"submission_continues":true"#;
@@ -246,7 +277,7 @@ mod tests {
                 "incomplete: dropped",
             ),
             (r#"{"operation":"a","leader_address":"b:1"}"#, "shortened"),
-            (r#"{"operation":"a","data_base64":"/w=="}"#, "different data"),
+            (r#"{"operation":"a","operation_hex":"ff"}"#, "different data"),
             (r#"{"data_base64":"?"}"#, "base64"),
             ("{", "jq -c"),
             (

@@ -142,6 +142,31 @@ async fn import_continues_after_a_correction_and_tells_inputs_apart() {
 }
 
 #[test_support::test]
+async fn overlapping_import_brings_no_erased_data_back_and_names_doubtful_lines() {
+    let cluster = event_store(1).await;
+    import(&cluster, &orders(0..6)).await;
+    assert_eq!(import(&cluster, &orders(3..8)).await["imported"], 2);
+    output(&cluster, "submit --subject o/0 foreign").await;
+    output(&cluster, "erase --subject o/0 --yes").await;
+
+    // This input has no session, because its first run has found its first line.
+    let summary = import(&cluster, &orders(3..8)).await;
+    assert_eq!(summary["imported"], 0);
+    assert_eq!(summary["unproven"]["count"], 0);
+
+    // Among anonymous clients, the other writer's stub could be the copy of order 9.
+    let input = orders(7..8) + &orders(9..10);
+    let finished = cluster
+        .raftctl_with(&["import", "-", "--timeout=60s"], input.as_bytes())
+        .await;
+    let stderr = finished.stderr.concat();
+    assert!(stderr.contains("without proof (line 2)"), "{stderr}");
+
+    // A stub alone does not make a new input an old one.
+    assert_eq!(import(&cluster, &orders(12..14)).await["imported"], 2);
+}
+
+#[test_support::test]
 async fn import_appends_once_despite_another_run_a_failover_and_a_kill() {
     let mut cluster = event_store(3).await;
     let (mut process, mut pipe) = start_import(&cluster);

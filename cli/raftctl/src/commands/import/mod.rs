@@ -4,6 +4,7 @@
 //! and appends the rest, one submission at a time. The submission of a killed run may still arrive after that search. So a submission is
 //! named after the input up to its first operation: the cluster accepts each name once, and a run that comes second searches again.
 
+mod evidence;
 mod input;
 mod operation;
 mod progress;
@@ -20,7 +21,7 @@ use raftlog_process::signals::Signals;
 use crate::{common::Common, failure::Failure, flags::duration};
 use input::Input;
 use progress::Progress;
-use search::{Search, Stubs};
+use search::Search;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ImportArgs {
@@ -50,6 +51,7 @@ pub(crate) async fn run(common: &Common, arguments: &ImportArgs) -> Result<(), F
         never = progress::show(&progress) => match never {},
     };
     progress.borrow().clear();
+    progress.borrow_mut().report_unproven(import.search.unproven());
     ended?;
     progress.borrow_mut().print_summary(common.output)
 }
@@ -63,8 +65,8 @@ struct Import<'a> {
 
 impl Import<'_> {
     async fn run(&mut self) -> Result<(), Error> {
-        self.pass_imported(Stubs::Differ).await?;
-        while let Some(line) = self.input.next().await?.map(|operation| operation.line) {
+        self.pass_imported().await?;
+        while self.input.next().await?.is_some() {
             let operations = self.input.submission();
             let count = operations.len();
             let first_index = Box::pin(submission::append(&self.client, operations)).await?;
@@ -73,24 +75,38 @@ impl Import<'_> {
                 self.progress.borrow_mut().appended(operations, first_index);
                 self.search.continue_at(first_index.saturating_add(count as u64));
                 self.input.consume(count);
-            } else if self.pass_imported(Stubs::Match).await? == 0 {
-                return Err(search::dropped(line));
+            } else if self.pass_imported().await? == 0 {
+                self.pass_erased().await?;
+                self.pass_imported().await?;
             }
         }
         Ok(())
     }
 
     /// Passes over the next operations for as long as the log has their copies. Returns their number.
-    async fn pass_imported(&mut self, stubs: Stubs) -> Result<u64, Error> {
+    async fn pass_imported(&mut self) -> Result<u64, Error> {
         let mut count = 0;
         while let Some(operation) = self.input.next().await? {
-            let Some(copy) = Box::pin(self.search.find(operation, stubs)).await? else {
+            if let Some(copy) = Box::pin(self.search.find(operation)).await? {
+                self.progress.borrow_mut().found(operation, &copy);
+                self.input.consume(1);
+            } else if Box::pin(self.search.has_later_copy(self.input.submission())).await? {
+                self.pass_erased().await?;
+            } else {
                 break;
-            };
-            self.progress.borrow_mut().found(operation, &copy);
-            self.input.consume(1);
+            }
             count += 1;
         }
         Ok(count)
+    }
+
+    /// Passes over the next operation, which has no copy although an earlier run has come beyond it.
+    async fn pass_erased(&mut self) -> Result<(), Error> {
+        if let Some(operation) = self.input.next().await? {
+            let stub = self.search.accept_stub(operation)?;
+            self.progress.borrow_mut().found(operation, &stub);
+            self.input.consume(1);
+        }
+        Ok(())
     }
 }

@@ -13,6 +13,7 @@ use raftlog_client::{Error, LoggedOperation};
 use serde::Serialize;
 
 use super::{
+    evidence::Unproven,
     operation::{Mark, ORIGINAL_TIME, Operation},
     reader::Part,
 };
@@ -35,6 +36,7 @@ struct Summary {
     already_imported: u64,
     /// Of those, the operations of which the log has only a stub.
     erased_since: u64,
+    unproven: Unproven,
     /// The sum of the next two.
     skipped: u64,
     skipped_reserved: u64,
@@ -122,6 +124,14 @@ impl Progress {
 
     pub(super) fn clear(&self) {
         self.bar.finish_and_clear();
+    }
+
+    pub(super) fn report_unproven(&mut self, unproven: &Unproven) {
+        self.summary.unproven.clone_from(unproven);
+        if let Some(warning) = unproven.warning() {
+            // A closed stderr does not matter.
+            let _ = writeln!(stderr(), "raftctl: {warning}");
+        }
     }
 
     pub(super) fn print_summary(&mut self, format: Format) -> Result<(), Failure> {

@@ -3,16 +3,19 @@
 use std::collections::VecDeque;
 
 use raftlog_client::{Error, LoggedOperation, OperationLog, Selection, Watch};
+use raftlog_proto::FILTERS_MAX;
 
-use super::operation::Operation;
+use super::{
+    evidence::{Evidence, Unproven},
+    operation::Operation,
+};
 
-/// The meaning of a stub with the subject of the input's first operation. For later operations, such a stub always matches.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stubs {
-    /// Nothing shows that the input was imported before, so the stub is that of another operation.
-    Differ,
-    /// The cluster remembers the import, so its first copy may be erased.
-    Match,
+/// The reason why an operation without a copy may have been imported nevertheless.
+enum Doubt {
+    /// This stub has its subject, but no copy comes before it, or that copy has another submitter.
+    Stub(Box<LoggedOperation>),
+    /// The copy may be among the dropped operations, so a stub proves nothing.
+    Dropped,
 }
 
 pub(super) struct Search {
@@ -24,6 +27,9 @@ pub(super) struct Search {
     received: VecDeque<LoggedOperation>,
     /// The operation before `next_index` is not the last of its submission.
     is_in_submission: bool,
+    /// It concerns the input's next operation.
+    doubt: Option<Doubt>,
+    evidence: Evidence,
 }
 
 impl Search {
@@ -34,11 +40,17 @@ impl Search {
             read: None,
             received: VecDeque::new(),
             is_in_submission: false,
+            doubt: None,
+            evidence: Evidence::default(),
         }
     }
 
     pub(super) fn next_index(&self) -> u64 {
         self.next_index
+    }
+
+    pub(super) fn unproven(&self) -> &Unproven {
+        &self.evidence.unproven
     }
 
     /// Passes over the operations that this run has appended.
@@ -48,16 +60,14 @@ impl Search {
             "a run appends only after its search has ended"
         );
         self.next_index = index;
+        self.doubt = None;
+        self.evidence.forget_submitter();
     }
 
     /// The copy of the input's next operation; `None` if the log ends without one.
-    pub(super) async fn find(
-        &mut self,
-        wanted: &Operation,
-        stubs: Stubs,
-    ) -> Result<Option<LoggedOperation>, Error> {
+    pub(super) async fn find(&mut self, wanted: &Operation) -> Result<Option<LoggedOperation>, Error> {
         let found = if wanted.is_first {
-            self.find_first(wanted, stubs).await
+            self.find_first(wanted).await
         } else {
             self.find_next(wanted).await
         };
@@ -67,12 +77,71 @@ impl Search {
         })
     }
 
+    /// After `find` has ended in doubt: whether the log has an exact copy of one of these operations, which come next in the input.
+    pub(super) async fn has_later_copy(&self, operations: &[Operation]) -> Result<bool, Error> {
+        let from = match &self.doubt {
+            Some(Doubt::Stub(stub)) => stub.index,
+            Some(Doubt::Dropped) => 1,
+            None => return Ok(false),
+        };
+        let mut subjects: Vec<&str> = operations
+            .iter()
+            .map(|operation| operation.subject.as_str())
+            .collect();
+        if subjects.contains(&"") {
+            return self.has_any_copy(operations, Selection::new(), from).await;
+        }
+        subjects.sort_unstable();
+        subjects.dedup();
+        for group in subjects.chunks(FILTERS_MAX) {
+            let selection = group
+                .iter()
+                .fold(Selection::new(), |selection, subject| selection.subject(*subject));
+            if self.has_any_copy(operations, selection, from).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn has_any_copy(
+        &self,
+        operations: &[Operation],
+        selection: Selection,
+        mut from: u64,
+    ) -> Result<bool, Error> {
+        // A submission that has arrived since `find` says nothing about what that has missed.
+        let is_copy = |logged: &LoggedOperation| {
+            logged.index < self.next_index && operations.iter().any(|operation| operation.has_copy(logged))
+        };
+        let mut read = self.log.read_selected(selection.clone().from_index(from));
+        loop {
+            match read.next().await {
+                Ok(Some(batch)) if batch.operations.iter().any(is_copy) => return Ok(true),
+                Ok(Some(_)) => {}
+                Ok(None) => return Ok(false),
+                Err(Error::NoLongerHeld { first_index, .. }) if first_index > from => {
+                    from = first_index;
+                    read = self.log.read_selected(selection.clone().from_index(from));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Goes back to the stub of an operation that was imported, although `find` has no copy of it. Fails if there is no stub.
+    pub(super) fn accept_stub(&mut self, wanted: &Operation) -> Result<LoggedOperation, Error> {
+        let Some(Doubt::Stub(stub)) = self.doubt.take() else {
+            return Err(dropped(wanted.line));
+        };
+        self.evidence.forget_submitter();
+        self.pass(&stub);
+        self.accept(wanted, &stub);
+        Ok(*stub)
+    }
+
     /// Searches all that the cluster still holds, by the index of subjects if possible.
-    async fn find_first(
-        &mut self,
-        wanted: &Operation,
-        mut stubs: Stubs,
-    ) -> Result<Option<LoggedOperation>, Error> {
+    async fn find_first(&mut self, wanted: &Operation) -> Result<Option<LoggedOperation>, Error> {
         let mut selection = Selection::new();
         if !wanted.subject.is_empty() {
             selection = selection.subject(&wanted.subject);
@@ -83,10 +152,12 @@ impl Search {
             match read.next().await {
                 Ok(Some(batch)) => {
                     for logged in batch.operations {
-                        if wanted.has_copy(&logged) || (stubs == Stubs::Match && wanted.has_stub(&logged)) {
+                        if wanted.has_copy(&logged) {
                             self.pass(&logged);
+                            self.accept(wanted, &logged);
                             return Ok(Some(logged));
                         }
+                        self.note_stub(wanted, logged);
                     }
                 }
                 Ok(None) => {
@@ -94,8 +165,7 @@ impl Search {
                     return Ok(None);
                 }
                 Err(Error::NoLongerHeld { first_index, .. }) if first_index > from => {
-                    // The copy may be among the dropped operations, so a stub proves nothing.
-                    stubs = Stubs::Differ;
+                    self.doubt = Some(Doubt::Dropped);
                     from = first_index;
                     read = self.log.read_selected(selection.clone().from_index(from));
                 }
@@ -108,9 +178,13 @@ impl Search {
         loop {
             while let Some(logged) = self.received.pop_front() {
                 self.pass(&logged);
-                if wanted.has_copy(&logged) || wanted.has_stub(&logged) {
+                if wanted.has_copy(&logged)
+                    || (wanted.has_stub(&logged) && !self.evidence.is_of_another_writer(&logged))
+                {
+                    self.accept(wanted, &logged);
                     return Ok(Some(logged));
                 }
+                self.note_stub(wanted, logged);
             }
             let rest = Selection::new().from_index(self.next_index);
             let read = self.read.get_or_insert_with(|| self.log.read_selected(rest));
@@ -126,16 +200,40 @@ impl Search {
         }
     }
 
+    fn note_stub(&mut self, wanted: &Operation, logged: LoggedOperation) {
+        if self.doubt.is_none() && wanted.has_stub(&logged) {
+            self.doubt = Some(Doubt::Stub(Box::new(logged)));
+        }
+    }
+
+    fn accept(&mut self, wanted: &Operation, copy: &LoggedOperation) {
+        self.doubt = None;
+        self.evidence.add(wanted.line, copy);
+    }
+
     fn pass(&mut self, logged: &LoggedOperation) {
+        if !self.is_in_submission {
+            self.evidence.begin_submission();
+        }
         self.next_index = logged.index.saturating_add(1);
         self.is_in_submission = logged.submission_continues;
     }
 }
 
 /// The error of a run that knows of an earlier one, but cannot read how far that has come.
-pub(super) fn dropped(line: u64) -> Error {
+///
+/// The last imported line has to go too: without a time it gets another ID in a shorter input, and would be appended again.
+fn dropped(line: u64) -> Error {
     Error::Failed(format!(
-        "this input was imported before, and the cluster has dropped the operations that show how far beyond line {line}: find the \
-         last imported operation with `raftctl watch --last 10`, and remove the lines before it from the input"
+        "lines of this input were imported before, and the cluster has dropped the operations that show which from line {line} on: find the \
+         last imported operation with `raftctl watch --last 10`, and remove the imported lines, including that one, from the input"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_advice_leaves_no_imported_line_in_the_input() {
+        assert!(super::dropped(1).to_string().contains("including that one"));
+    }
 }
