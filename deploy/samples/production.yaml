@@ -14,6 +14,8 @@ spec:
   #  pullSecrets: [{name: registry}]
   storage:
     size: 10Gi
+    # Volumes double before they are full, up to this size. The storage class needs allowVolumeExpansion.
+    maxSize: 100Gi
     # Each acknowledgement waits for an fsync, so the latency of the storage class determines that of the cluster. To change it later,
     # you replace every volume.
     #storageClassName: fast-ssd

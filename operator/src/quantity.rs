@@ -1,5 +1,18 @@
 //! Quantities of bytes and of CPU as Kubernetes writes them.
 
+/// The units of bytes, from the largest to the smallest.
+const UNITS: [(&str, u128); 9] = [
+    ("Ti", 1 << 40),
+    ("T", 1_000_000_000_000),
+    ("Gi", 1 << 30),
+    ("G", 1_000_000_000),
+    ("Mi", 1 << 20),
+    ("M", 1_000_000),
+    ("Ki", 1 << 10),
+    ("k", 1_000),
+    ("", 1),
+];
+
 /// The cores of a quantity such as 500m or 1.5.
 pub(crate) fn cores(quantity: &str) -> Option<f64> {
     match quantity.strip_suffix('m') {
@@ -12,19 +25,20 @@ pub(crate) fn cores(quantity: &str) -> Option<f64> {
 pub(crate) fn bytes(quantity: &str) -> Option<u128> {
     let digits = quantity.trim_end_matches(|c: char| !c.is_ascii_digit());
     let number: u128 = digits.parse().ok()?;
-    let factor: u128 = match quantity.get(digits.len()..)? {
-        "" => 1,
-        "k" => 1_000,
-        "M" => 1_000_000,
-        "G" => 1_000_000_000,
-        "T" => 1_000_000_000_000,
-        "Ki" => 1 << 10,
-        "Mi" => 1 << 20,
-        "Gi" => 1 << 30,
-        "Ti" => 1 << 40,
-        _ => return None,
-    };
+    let suffix = quantity.get(digits.len()..)?;
+    let (_, factor) = UNITS.into_iter().find(|(unit, _)| *unit == suffix)?;
     number.checked_mul(factor)
+}
+
+/// The quantity of exactly these bytes, in the largest unit that needs no fraction.
+pub(crate) fn of_bytes(bytes: u128) -> String {
+    let unit = UNITS
+        .into_iter()
+        .find(|(_, factor)| bytes.is_multiple_of(*factor));
+    unit.map_or_else(
+        || bytes.to_string(),
+        |(unit, factor)| format!("{}{unit}", bytes / factor),
+    )
 }
 
 #[cfg(test)]

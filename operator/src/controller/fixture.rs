@@ -163,6 +163,22 @@ impl World {
         self.observed.claims.get_mut(&node).unwrap()
     }
 
+    /// The node measures a file system of this many MiB, of which that percentage is in use.
+    pub(crate) fn fill(&mut self, node: u32, mebibytes: u64, percent: u64) {
+        self.status(node, |status| {
+            status.disk_bytes = mebibytes << 20;
+            status.disk_free_bytes = status.disk_bytes * (100 - percent) / 100;
+        });
+    }
+
+    /// All PVCs request `size`, and their volumes have `capacity`.
+    pub(crate) fn size_claims(&mut self, size: &str, capacity: &str) {
+        for claim in self.observed.claims.values_mut() {
+            claim.size = Some(size.into());
+            claim.capacity = Some(capacity.into());
+        }
+    }
+
     pub(crate) fn add_pod(&mut self, node: u32) {
         let revision = pod::revision(&self.template()).map(str::to_owned);
         self.observed.pods.insert(

@@ -1,5 +1,8 @@
 //! The spec and the status of a RaftConsumer.
 
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Affinity, EnvVar, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -8,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::duration::DurationText;
 use super::executor::{ATTEMPT_TIMEOUT, HttpExecutor, KeyFormat, RetrySpec, URL, attempt_timeout};
 use super::resources::ComputeResources;
+use super::{bounds, pod_rules};
 
 /// Delivers operations of a RaftCluster to an HTTP endpoint, in order within each subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -45,6 +49,9 @@ use super::resources::ComputeResources;
     validation = Rule::new(
         "[has(self.start), has(self.startIndex), has(self.startTime)].filter(given, given).size() <= 1"
     ).message("start, startIndex and startTime exclude each other: keep one of them"),
+    validation = Rule::new(pod_rules::URL_STAYS_SECRET).message(
+        "env may not have REPLICATOR_HTTP_PROXY together with http.urlSecretName, as the proxy would see that Secret: use http.url"
+    ),
     validation = Rule::new(START_STAYS).message(
         "start, startIndex and startTime cannot change, as they apply only when the consumer is created: undo the change, and reset the \
          consumer to move it"
@@ -120,6 +127,63 @@ pub struct RaftConsumerSpec {
     /// CPU and memory of each pod.
     #[serde(default)]
     pub resources: ComputeResources,
+
+    /// Additional environment variables of the pods, such as `REPLICATOR_HTTP_PROXY` or those for tracing. Other settings of raftctl are
+    /// refused. A value can come from a field of the pod, or from the key `token` of a Secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 64),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]),
+        transform = bounds::known_variables
+    )]
+    #[x_kube(
+        validation = Rule::new(pod_rules::WORKER_VARIABLES).message(
+            "env may not have NAMESPACE_OF_POD, or names that begin with RAFTCTL_, RAFTLOG_, REPLICATOR_, LD_, GCONV_, GLIBC_ or XDG_, \
+             except REPLICATOR_HTTP_PROXY: use the field for that setting, such as http.parallel"
+        ),
+        validation = Rule::new(pod_rules::WORKER_SOURCES).message(
+            "env may read no ConfigMap, and only the key token of a Secret: write the value itself, or store it under that key"
+        )
+    )]
+    pub env: Vec<EnvVar>,
+
+    /// Scheduling constraints of pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+
+    /// Taints that pods tolerate. A pod leaves a failed Kubernetes node after five seconds, unless a toleration names that taint.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub tolerations: Vec<Toleration>,
+
+    /// Labels that a Kubernetes node must have to run pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32), transform = bounds::label_values)]
+    pub node_selector: BTreeMap<String, String>,
+
+    /// The pods' PriorityClass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub priority_class_name: Option<String>,
+
+    /// Additional labels of the pods. Labels of the operator cannot be replaced.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
+    #[x_kube(validation = Rule::new(pod_rules::NOT_OF_THE_OPERATOR).message(pod_rules::LABEL_IS_RESERVED))]
+    pub pod_labels: BTreeMap<String, String>,
+
+    /// Additional annotations of the pods. Annotations that are known to give a pod privileges are refused.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
+    #[x_kube(
+        validation = Rule::new(pod_rules::NOT_OF_THE_OPERATOR).message(pod_rules::ANNOTATION_IS_RESERVED),
+        validation = Rule::new(pod_rules::ANNOTATIONS_FIT).message(pod_rules::ANNOTATIONS_ARE_TOO_LONG),
+        validation = Rule::new(pod_rules::worker_annotations()).message(
+            "podAnnotations may not configure AppArmor, Multus, Vault, an AWS role, or the images, templates and volumes of a service \
+             mesh, as these give privileges: remove that annotation, or run the worker in a Deployment of your own"
+        )
+    )]
+    pub pod_annotations: BTreeMap<String, String>,
 }
 
 const STAYS: &str = "self == oldSelf";
@@ -362,4 +426,15 @@ pub struct RaftConsumerStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+impl RaftConsumerStatus {
+    /// The status without the fields that the CRD of 0.3.0 lacks.
+    pub fn for_released_definitions(&self) -> [Self; 1] {
+        [Self {
+            scheduled: None,
+            paused: None,
+            ..self.clone()
+        }]
+    }
 }

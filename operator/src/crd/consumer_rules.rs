@@ -69,6 +69,34 @@ fn invalid_specs_are_refused_with_advice() {
 }
 
 #[test]
+fn pod_settings_that_give_privileges_or_secrets_are_refused() {
+    const PROXY: &str = "env: [{name: REPLICATOR_HTTP_PROXY, value: 'http://proxy'}]";
+    let from = |source: &str| format!("env: [{{name: A, valueFrom: {{{source}}}}}]");
+    for (spec, part) in [
+        (PROXY, ""),
+        (
+            &format!("{PROXY}\nhttp: {{url: null, urlSecretName: a}}"),
+            "use http.url",
+        ),
+        ("env: [{name: RUST_LOG, value: debug}]", ""),
+        ("env: [{name: REPLICATOR_HTTP_TOKEN_FILE}]", "use the field"),
+        ("env: [{name: RAFTCTL_REPLICATORS}]", "use the field"),
+        ("env: [{name: LD_PRELOAD}]", "use the field"),
+        ("env: [{name: NAMESPACE_OF_POD}]", "use the field"),
+        (&from("fieldRef: {fieldPath: status.hostIP}"), ""),
+        (&from("secretKeyRef: {name: a, key: token}"), ""),
+        (&from("secretKeyRef: {name: a, key: tls.key}"), "key token"),
+        (&from("configMapKeyRef: {name: a, key: b}"), "no ConfigMap"),
+        ("podLabels: {raftlog.io/role: leader}", "reserved"),
+        ("podAnnotations: {raftlog.io/revision: a}", "reserved"),
+        ("podAnnotations: {sidecar.istio.io/inject: 'false'}", ""),
+        ("podAnnotations: {sidecar.istio.io/proxyImage: a}", "privileges"),
+    ] {
+        expect(&refusal(&consumer(spec), None), part, spec);
+    }
+}
+
+#[test]
 fn cluster_account_order_and_start_cannot_change() {
     let time = "{startTime: '2026-01-31T12:00:00Z'}";
     for (before, after, part) in [

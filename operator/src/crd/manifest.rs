@@ -16,6 +16,11 @@ pub fn manifest() -> anyhow::Result<String> {
     Ok(format!("{HEADING}{cluster}---\n{consumer}"))
 }
 
+/// The schemas of the top-level fields of a kind, such as `spec` and `status`, for generated documentation.
+pub fn fields<K: CustomResourceExt>() -> Value {
+    definition::<K>().pointer(PROPERTIES).cloned().unwrap_or_default()
+}
+
 fn definition<K: CustomResourceExt>() -> Value {
     let mut crd = json!(K::crd());
     complete(&mut crd);

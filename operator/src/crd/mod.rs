@@ -16,6 +16,7 @@ pub mod extras;
 #[allow(unreachable_pub)]
 pub mod http_api;
 pub mod manifest;
+mod pod_rules;
 #[allow(unreachable_pub)]
 pub mod replicator;
 pub mod resources;

@@ -16,6 +16,7 @@ use super::clients::{ArchiveSpec, BootstrapSpec, ConsoleSpec};
 use super::duration::DurationText;
 use super::extras::{self, ExtraVolume};
 use super::http_api::HttpApiSpec;
+use super::pod_rules::{self, ANNOTATIONS_FIT, NOT_OF_THE_OPERATOR};
 use super::replicator::ReplicatorSpec;
 use super::resources::ResourcesSpec;
 use super::status::RaftClusterStatus;
@@ -193,21 +194,15 @@ pub struct RaftClusterSpec {
     /// Additional labels of the pods of nodes and archiver. Labels of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
-    #[x_kube(validation = Rule::new(NOT_OF_THE_OPERATOR).message(
-        "podLabels may not begin with raftlog.io/, which is reserved for the operator: choose another prefix"
-    ))]
+    #[x_kube(validation = Rule::new(NOT_OF_THE_OPERATOR).message(pod_rules::LABEL_IS_RESERVED))]
     pub pod_labels: BTreeMap<String, String>,
 
     /// Additional annotations of the pods of nodes and archiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
-        validation = Rule::new(NOT_OF_THE_OPERATOR).message(
-            "podAnnotations may not begin with raftlog.io/, which is reserved for the operator: choose another prefix"
-        ),
-        validation = Rule::new(ANNOTATIONS_FIT).message(
-            "podAnnotations have more than 256 KiB with their keys, which Kubernetes does not accept: shorten them"
-        )
+        validation = Rule::new(NOT_OF_THE_OPERATOR).message(pod_rules::ANNOTATION_IS_RESERVED),
+        validation = Rule::new(ANNOTATIONS_FIT).message(pod_rules::ANNOTATIONS_ARE_TOO_LONG)
     )]
     pub pod_annotations: BTreeMap<String, String>,
 
@@ -265,6 +260,9 @@ const ERASURE_IS_POSSIBLE: &str = "!has(self.spec.allowErasure) || !self.spec.al
      has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
      has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))";
 
+/// A rule for the size of a volume.
+const WHOLE_SIZE: &str = "self.matches('^[1-9][0-9]{0,14}(k|M|G|T|Ki|Mi|Gi|Ti)?$')";
+
 /// A size that volumes could not reach can be reverted.
 const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || \
                              quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
@@ -312,12 +310,6 @@ fn bootstrap_stays() -> String {
          (has({NEW}) && has({OLD}) && {erase} && {ignored} && {others_stay}) : {skipped})"
     )
 }
-
-/// A rule for the keys of labels and annotations.
-const NOT_OF_THE_OPERATOR: &str = "self.all(key, !key.startsWith('raftlog.io/'))";
-
-/// A rule for annotations, see [`bounds`]. Lengths are those of text in ASCII.
-const ANNOTATIONS_FIT: &str = "self.map(key, key.size() + self[key].size()).sum() <= 262109";
 
 fn replicas() -> i32 {
     3
@@ -372,6 +364,10 @@ impl PullPolicy {
 
 /// The volume of each pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new(
+    "!has(self.maxSize) || !isQuantity(self.maxSize) || !isQuantity(self.size) || \
+     quantity(self.maxSize).compareTo(quantity(self.size)) >= 0"
+).message("storage.maxSize may not be below storage.size: raise maxSize, or remove it"))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
     /// The size of each pod's volume, such as 1Gi; at least 32Mi. Volumes grow if their storage class allows it; otherwise only new volumes
@@ -379,7 +375,7 @@ pub struct StorageSpec {
     #[serde(default = "StorageSpec::size")]
     #[schemars(length(max = 20))]
     #[x_kube(
-        validation = Rule::new("self.matches('^[1-9][0-9]{0,14}(k|M|G|T|Ki|Mi|Gi|Ti)?$')").message(
+        validation = Rule::new(WHOLE_SIZE).message(
             "storage.size must be a whole number of bytes, or of k, M, G, T, Ki, Mi, Gi or Ti: write 1536Mi instead of 1.5Gi, 1024Ti instead of 1Pi"
         ),
         validation = Rule::new("!isQuantity(self) || quantity(self).compareTo(quantity('32Mi')) >= 0").message(
@@ -387,6 +383,14 @@ pub struct StorageSpec {
         )
     )]
     pub size: String,
+    /// The size up to which volumes grow by themselves, such as 100Gi. When a volume is 70 % full, the operator doubles all of them, and
+    /// leaves the field size as it is. The storage class has to allow expansion. By default, volumes grow only when you raise size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 20))]
+    #[x_kube(validation = Rule::new(WHOLE_SIZE).message(
+        "storage.maxSize must be a whole number of bytes, or of k, M, G, T, Ki, Mi, Gi or Ti: write 1536Mi instead of 1.5Gi"
+    ))]
+    pub max_size: Option<String>,
     /// The storage class. The default is that of the Kubernetes cluster. After a change, only new volumes have the new class: condition
     /// StorageResizeUnsupported has the commands that replace the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -414,6 +418,7 @@ impl Default for StorageSpec {
     fn default() -> Self {
         Self {
             size: Self::size(),
+            max_size: None,
             storage_class_name: None,
             replace_lost_after: None,
             retention: RetentionSpec::default(),

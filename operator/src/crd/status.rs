@@ -66,7 +66,7 @@ pub struct RaftClusterStatus {
     pub archive: Option<ArchiveStatus>,
     /// Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
     /// StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
-    /// `HistoryIncomplete`, ReconciliationPaused, Reconciling, Stalled.
+    /// `HistoryIncomplete`, `VolumeNearlyFull`, ReconciliationPaused, Reconciling, Stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

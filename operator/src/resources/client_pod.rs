@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::container::{container_security, variable};
 use super::meta::{Component, metadata, pod_metadata, selector};
 use super::names::{self, CLIENT_PORT, PODS_MAX, REPLICATOR_PORT};
-use super::placement::placement;
+use super::placement::Placement;
 use super::pod::{pod_security, pull_secrets};
 use super::tls::CA;
 use super::{Kind, Resource, access, extras};
@@ -81,7 +81,7 @@ impl Client {
     }
 
     fn pod(self, cluster: &RaftCluster, images: &Images) -> Value {
-        let mut pod = placement(cluster);
+        let mut pod = Placement::of_clients(cluster).fields();
         let mut put = |key: &str, value: Value| pod.insert(key.to_owned(), value);
         put("serviceAccountName", json!(self.account));
         put("automountServiceAccountToken", json!(false));

@@ -3,16 +3,18 @@
 //! They take nothing from the RaftCluster but its CA. So the cluster restarts workers only by turning TLS on or off, and whoever writes it
 //! cannot run an image with the Secrets of another team.
 
+use k8s_openapi::api::core::v1::Toleration;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::client_pod::{access_mount, access_variables, access_volume};
 use super::container::{container_security, variable};
 use super::executor::{Flag, given, request_files, request_flags, request_sources, verbatim};
-use super::meta::{Component, REVISION, digest, metadata, selector};
+use super::meta::{Component, REVISION, digest, metadata, selector, template_metadata};
 use super::names::{self, CLIENT_PORT, CONSUMER_PORT};
+use super::placement::Placement;
 use super::tls::CA;
-use super::{Kind, Resource, requests};
+use super::{Kind, Resource, extras, requests};
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::{Order, Start};
 
@@ -21,7 +23,11 @@ const URL: &str = "url";
 /// The variable of `--http-url`.
 const URL_VARIABLE: &str = "REPLICATOR_HTTP_URL";
 /// The time for which a pod stays on a failed Kubernetes node. With the default of Kubernetes, nothing would be delivered for five minutes.
-const TOLERATION_SECONDS: u32 = 5;
+const TOLERATION_SECONDS: i64 = 5;
+/// The taints of a failed Kubernetes node.
+const FAILURE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+/// The effect of a taint that evicts pods.
+const NO_EXECUTE: &str = "NoExecute";
 
 /// The way in which workers connect to their cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,8 +94,21 @@ pub fn deployment(consumer: &RaftConsumer, connection: &Connection, image: &str)
     let name = names::consumer(&consumer.name_any());
     let labels = selector(consumer, Component::Consumer);
     let pod = pod(consumer, connection, image);
+    let spec = &consumer.spec;
+    let mut pod_metadata = template_metadata(
+        consumer,
+        Component::Consumer,
+        spec.pod_labels.clone(),
+        &spec.pod_annotations,
+    );
     // Pods of a deleted RaftConsumer of the same name have another revision.
-    let revision = digest(&json!([consumer.uid(), pod]));
+    let mut parts = vec![json!(consumer.uid()), pod.clone()];
+    // Without labels and annotations, the revision is the same as in versions that lack these fields.
+    if !spec.pod_labels.is_empty() || !spec.pod_annotations.is_empty() {
+        parts.push(pod_metadata.clone());
+    }
+    let revision = digest(&Value::Array(parts));
+    pod_metadata["annotations"][REVISION] = json!(revision);
     let body = json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
@@ -99,7 +118,7 @@ pub fn deployment(consumer: &RaftConsumer, connection: &Connection, image: &str)
             "revisionHistoryLimit": 2,
             "strategy": {"type": "Recreate"},
             "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels, "annotations": {REVISION: revision}}, "spec": pod},
+            "template": {"metadata": pod_metadata, "spec": pod},
         },
     });
     (Resource::new(Kind::Deployment, name, Some(body)), revision)
@@ -124,16 +143,12 @@ fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
             "failureThreshold": failures,
         })
     };
-    let tolerations = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"].map(
-        |key| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS}),
-    );
-    json!({
+    let mut pod = json!({
         "serviceAccountName": consumer.spec.service_account_name,
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         // The user is that of the image, or that which OpenShift assigns.
         "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
-        "tolerations": tolerations,
         "topologySpreadConstraints": [{
             "topologyKey": "kubernetes.io/hostname",
             "maxSkew": 1,
@@ -147,7 +162,7 @@ fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
             "imagePullPolicy": "IfNotPresent",
             "command": ["/raftctl"],
             "args": arguments(consumer),
-            "env": variables,
+            "env": environment(consumer, variables),
             "volumeMounts": mounts,
             "ports": [{"name": "consumer-http", "containerPort": CONSUMER_PORT, "protocol": "TCP"}],
             "livenessProbe": probe("/livez", 10, 6),
@@ -156,7 +171,46 @@ fn pod(consumer: &RaftConsumer, connection: &Connection, image: &str) -> Value {
             "securityContext": container_security(),
             "terminationMessagePolicy": "FallbackToLogsOnError",
         }],
-    })
+    });
+    let spec = &consumer.spec;
+    let tolerations = tolerations(&spec.tolerations);
+    let placement = Placement {
+        affinity: spec.affinity.as_ref(),
+        tolerations: &tolerations,
+        node_selector: &spec.node_selector,
+        priority_class_name: spec.priority_class_name.as_deref(),
+    };
+    for (field, value) in placement.fields() {
+        pod[field] = value;
+    }
+    pod
+}
+
+/// The variables of the spec, and then the operator's. A value can refer only to earlier variables, so none can copy a URL from a Secret.
+fn environment(consumer: &RaftConsumer, own: Vec<Value>) -> Vec<Value> {
+    let own_count = own.len();
+    let mut all = extras::with_variables(own, &consumer.spec.env);
+    all.rotate_left(own_count);
+    all
+}
+
+/// Short tolerations for those taints of a failed Kubernetes node that `given` does not name, and then `given`.
+fn tolerations(given: &[Toleration]) -> Vec<Toleration> {
+    let is_named = |taint: &str| {
+        given.iter().any(|toleration| {
+            let covers_eviction = matches!(toleration.effect.as_deref(), None | Some("" | NO_EXECUTE));
+            covers_eviction && toleration.key.as_deref() == Some(taint)
+        })
+    };
+    let others = FAILURE_TAINTS.into_iter().filter(|taint| !is_named(taint));
+    let short = others.map(|taint| Toleration {
+        key: Some(taint.into()),
+        operator: Some("Exists".into()),
+        effect: Some(NO_EXECUTE.into()),
+        toleration_seconds: Some(TOLERATION_SECONDS),
+        value: None,
+    });
+    short.chain(given.iter().cloned()).collect()
 }
 
 /// The headless Service has the addresses of all pods, so that a dead pod costs no timeout. The other Service has only ready pods, for a
@@ -347,5 +401,43 @@ pub(crate) mod tests {
             template("{}", "old")["metadata"],
             template("{prefixes: [a]}", "old")["metadata"]
         );
+    }
+
+    #[test]
+    fn pods_have_the_settings_of_the_spec_and_keep_those_of_the_operator() {
+        let spec = "{nodeSelector: {pool: a}, priorityClassName: high, affinity: {nodeAffinity: {}}, \
+                    tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists}], \
+                    podLabels: {team: blue, app.kubernetes.io/component: node}, podAnnotations: {note: a}, \
+                    env: [{name: A, value: '$(REPLICATOR_HTTP_URL)'}, {name: RAFTCTL_ENDPOINTS, value: other}]}";
+        let template = body(spec, &Connection::Plaintext)["spec"]["template"].take();
+        for (pointer, expected) in [
+            ("/metadata/labels/team", "blue"),
+            ("/metadata/labels/app.kubernetes.io~1component", "consumer"),
+            ("/metadata/annotations/note", "a"),
+            ("/spec/nodeSelector/pool", "a"),
+            ("/spec/priorityClassName", "high"),
+        ] {
+            assert_eq!(template.pointer(pointer), Some(&json!(expected)), "{pointer}");
+        }
+        let pod = &template["spec"];
+        assert_eq!(pod["affinity"], json!({"nodeAffinity": {}}));
+        let expected = json!([
+            {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5},
+            {"key": "node.kubernetes.io/unreachable", "operator": "Exists"},
+        ]);
+        assert_eq!(pod["tolerations"], expected);
+        let variables = pod["containers"][0]["env"].as_array().unwrap();
+        let names: Vec<&Value> = variables.iter().map(|variable| &variable["name"]).collect();
+        assert_eq!(names, ["A", "RAFTCTL_ENDPOINTS", URL_VARIABLE]);
+        assert_ne!(variables[1]["value"], "other");
+    }
+
+    #[test]
+    fn labels_and_annotations_change_the_revision_only_if_there_are_any() {
+        let revision = |spec: &str| deployment(&consumer(spec), &Connection::Plaintext, "image").1;
+        let plain = pod(&consumer("{}"), &Connection::Plaintext, "image");
+        assert_eq!(revision("{}"), digest(&json!(["c-1", plain])));
+        assert_ne!(revision("{}"), revision("{podLabels: {a: b}}"));
+        assert_ne!(revision("{}"), revision("{podAnnotations: {a: b}}"));
     }
 }

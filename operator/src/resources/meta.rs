@@ -100,8 +100,19 @@ pub fn pod_metadata(cluster: &RaftCluster, component: Component) -> Value {
             return json!({"labels": selector(cluster, component)});
         }
     }
-    labels.extend(selector(cluster, component));
-    json!({"labels": labels, "annotations": cluster.spec.pod_annotations})
+    template_metadata(cluster, component, labels, &cluster.spec.pod_annotations)
+}
+
+/// Metadata of a pod template with a user's labels and annotations. The operator's labels win, so that the pod cannot pass for another
+/// component at a Service or a NetworkPolicy.
+pub(super) fn template_metadata(
+    owner: &impl Resource,
+    component: Component,
+    mut labels: BTreeMap<String, String>,
+    annotations: &BTreeMap<String, String>,
+) -> Value {
+    labels.extend(selector(owner, component));
+    json!({"labels": labels, "annotations": annotations})
 }
 
 /// Whether a required anti-affinity of the spec selects pods by this label.

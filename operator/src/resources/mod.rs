@@ -18,7 +18,7 @@ pub mod kind;
 pub mod meta;
 pub mod names;
 pub mod network_policy;
-pub mod placement;
+mod placement;
 pub mod pod;
 pub mod pod_defaults;
 pub mod record;

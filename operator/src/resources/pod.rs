@@ -8,7 +8,7 @@ use super::meta::{Component, REVISION, digest, pod_metadata, selector};
 use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
-use super::placement::placement;
+use super::placement::Placement;
 use super::pod_defaults::PodDefaults;
 use super::requests::{self, Requests};
 use super::stopping::{grace_seconds, machine_grace_seconds, replicator_lingers_seconds};
@@ -155,13 +155,10 @@ fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     }
     put("containers", json!(containers));
     put("volumes", json!(volumes));
-    if let Some(affinity) = &spec.affinity {
-        put("affinity", json!(affinity));
-    }
     if let Some(secrets) = pull_secrets(cluster) {
         put("imagePullSecrets", secrets);
     }
-    pod.extend(placement(cluster));
+    pod.extend(Placement::of_nodes(cluster).fields());
     Value::Object(pod)
 }
 

@@ -3,6 +3,7 @@
 //! A page marks a table with `<!-- generated: NAME -->` and `<!-- end -->`; [`pages::generate`] writes it between them.
 //! `cargo run --bin documentation` writes all pages, with `man DIRECTORY` the manual pages of all binaries.
 
+pub mod fields;
 pub mod flags;
 pub mod man;
 pub mod metrics;

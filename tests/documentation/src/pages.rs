@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use raft_operator::crd::{RaftCluster, RaftConsumer, manifest};
 use walkdir::{DirEntry, WalkDir};
 
-use crate::{flags, metrics, reasons};
+use crate::{fields, flags, metrics, reasons};
 
 const BEGIN: &str = "<!-- generated: ";
 const BEGIN_END: &str = " -->\n";
@@ -105,6 +106,8 @@ fn table(name: &str) -> Result<String, String> {
         "metrics-archiver" => metrics::table(&["raftctl"])?,
         "metrics-deliver" => metrics::table(&["raftlog-push"])?,
         "metrics-tracing" => metrics::table(&["raftlog-trace"])?,
+        "fields-raftcluster" => fields::tables("RaftCluster", &manifest::fields::<RaftCluster>())?,
+        "fields-raftconsumer" => fields::tables("RaftConsumer", &manifest::fields::<RaftConsumer>())?,
         "error-reasons" => reasons::table()?,
         other => return Err(format!("there is no table {other}")),
     })

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use kube::core::DynamicObject;
 use kube::{Resource as _, ResourceExt as _};
-use serde_json::json;
 use tokio::sync::Notify;
 
 use super::observe::{Observed, Observer};
@@ -194,7 +193,8 @@ impl<'a> Task<'a> {
             &resource,
             self.key,
             Some(self.applier.owner()),
-            json!(status),
+            &status,
+            &status.for_released_definitions(),
         )
         .await;
         if !note_status(written, self.key, &mut self.failures, now) {

@@ -1,16 +1,16 @@
-//! Gives new PVCs the size and the storage class of the spec. A StatefulSet's PVC template is immutable: the StatefulSet is deleted without its pods, and
+//! Gives new PVCs the wanted size and the storage class of the spec. A StatefulSet's PVC template is immutable: the StatefulSet is deleted without its pods, and
 //! the new StatefulSet adopts them.
 
 use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 
 use super::step::Step;
-use super::{Desired, Verdict};
+use super::{Desired, Verdict, growth};
 use crate::controller::view::Observed;
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Resource, pod};
 
-/// Replaces the StatefulSet if new PVCs would differ from the spec. `revision` is that of the wanted template, which
+/// Replaces the StatefulSet if new PVCs would differ from the wanted ones. `revision` is that of the wanted template, which
 /// has to be the same without the StatefulSet: no pod restarts. `successor` is the new StatefulSet.
 pub(super) fn replace(
     revision: Option<&str>,
@@ -19,7 +19,7 @@ pub(super) fn replace(
     raft: &RaftStatusView<'_>,
     successor: impl FnOnce(&ClaimTemplate) -> Resource,
 ) -> Verdict {
-    let wanted = ClaimTemplate::of(desired.cluster);
+    let wanted = wanted(desired, observed);
     let set = observed.stateful_set.as_ref();
     let Some(set) = set.filter(|_| !is_prepared(desired, observed)) else {
         return Verdict::Pass;
@@ -43,15 +43,23 @@ pub(super) fn replace(
     })
 }
 
-/// The PVC template of the StatefulSet, or else that of the spec.
-pub(super) fn in_use(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplate {
-    let claims = observed.stateful_set.as_ref().and_then(|set| set.claims.clone());
-    claims.unwrap_or_else(|| ClaimTemplate::of(desired.cluster))
+/// The PVC template of the spec, with the size that volumes have grown to.
+fn wanted(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplate {
+    ClaimTemplate {
+        size: growth::wanted_size(desired, observed),
+        ..ClaimTemplate::of(desired.cluster)
+    }
 }
 
-/// Whether new PVCs are those of the spec.
+/// The PVC template of the StatefulSet, or else the wanted one.
+pub(super) fn in_use(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplate {
+    let claims = observed.stateful_set.as_ref().and_then(|set| set.claims.clone());
+    claims.unwrap_or_else(|| wanted(desired, observed))
+}
+
+/// Whether new PVCs have the wanted size and class.
 pub fn is_prepared(desired: &Desired<'_>, observed: &Observed) -> bool {
-    in_use(desired, observed).is_like(&ClaimTemplate::of(desired.cluster))
+    in_use(desired, observed).is_like(&wanted(desired, observed))
 }
 
 /// Whether a user has changed the storage class. The record has that before the StatefulSet is replaced.

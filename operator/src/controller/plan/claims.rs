@@ -1,11 +1,11 @@
-//! PVCs are annotated with their cluster, grow with the spec, and are deleted after their member has left. The StatefulSet deletes none:
+//! PVCs are annotated with their cluster, grow to the wanted size, and are deleted after their member has left. The StatefulSet deletes none:
 //! scaling it by hand would otherwise delete the data of voters. PVCs inherit no labels of the RaftCluster: deployment tools may delete an
 //! object with their label that has no owner and that their source does not have.
 
 use raftlog_health::RaftStatusView;
 
-use super::Desired;
 use super::step::Step;
+use super::{Desired, growth};
 use crate::controller::view::Observed;
 use crate::controller::view::claim::ClaimView;
 use crate::controller::view::raft::hex;
@@ -15,7 +15,7 @@ use crate::resources::meta::shared_owner;
 
 pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
-    let wanted = &desired.cluster.spec.storage.size;
+    let wanted = growth::wanted_size(desired, observed);
     for (node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.deleting) {
         let status = observed.pods.get(node).and_then(|pod| pod.node.as_ref());
         let formed = status.filter(|status| status.cluster_id != 0);
@@ -43,9 +43,9 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
             continue;
         }
         // A PVC without a volume cannot grow.
-        let size = claim.size.as_deref().filter(|_| claim.is_bound()).and_then(bytes);
+        let size = claim.requested_bytes().filter(|_| claim.is_bound());
         if size
-            .zip(bytes(wanted))
+            .zip(bytes(&wanted))
             .is_some_and(|(size, wanted)| size < wanted)
         {
             steps.push(Step::GrowClaim {

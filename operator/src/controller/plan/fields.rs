@@ -36,7 +36,7 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The fields that the CRD of some release lacks. Add every new field here. Two are left out: `bootstrap` could not be given again, and
 /// `console` has a default.
-pub(super) const PRUNABLE: [&str; 35] = [
+pub(super) const PRUNABLE: [&str; 36] = [
     "access",
     "access.prefixRules",
     "allowErasure",
@@ -69,6 +69,7 @@ pub(super) const PRUNABLE: [&str; 35] = [
     "resources.testClient",
     "runAsUser",
     "serviceAccount",
+    "storage.maxSize",
     "storage.replaceLostAfter",
     "tls",
     "volumes",

@@ -8,6 +8,7 @@ pub mod dropped;
 pub mod fields;
 mod files;
 mod formation;
+pub mod growth;
 pub mod images;
 mod labels;
 pub mod lost_volumes;

@@ -33,6 +33,9 @@ pub const FEATURE_LEVEL_PENDING: &str = "FeatureLevelPending";
 /// Type of the condition that the cluster is meant to keep every operation, and a member does not.
 pub const HISTORY_INCOMPLETE: &str = "HistoryIncomplete";
 
+/// Type of the condition that a volume is nearly full, or full.
+pub const VOLUME_NEARLY_FULL: &str = "VolumeNearlyFull";
+
 /// Type of the condition that the operator is on its way to the spec. The name is that of kstatus.
 pub const RECONCILING: &str = "Reconciling";
 
@@ -40,7 +43,7 @@ pub const RECONCILING: &str = "Reconciling";
 pub const STALLED: &str = "Stalled";
 
 /// All types, in the order of the status.
-const TYPES: [&str; 20] = [
+const TYPES: [&str; 21] = [
     "Ready",
     "Available",
     "Progressing",
@@ -58,6 +61,7 @@ const TYPES: [&str; 20] = [
     RESTORED,
     FEATURE_LEVEL_PENDING,
     HISTORY_INCOMPLETE,
+    VOLUME_NEARLY_FULL,
     "ReconciliationPaused",
     RECONCILING,
     STALLED,

@@ -55,7 +55,7 @@ pub fn warning<'a>(pods: impl IntoIterator<Item = &'a str>) -> Option<String> {
     (!pods.is_empty()).then(|| {
         format!(
             "more than {FILLING_PERCENT} % of the volume is in use in {}: raise spec.storage.size in time, as a cluster accepts no \
-             submissions once the disks of a majority are full",
+             submissions once the disks of a majority are full; VolumeNearlyFull says whether the volume grows by itself",
             pods.join(", ")
         )
     })

@@ -9,6 +9,7 @@ use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::events::EventType;
 use kube::{Api, Client, Resource as _, ResourceExt as _};
 use raftlog_health::Situation;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::absence::Absence;
@@ -236,13 +237,8 @@ impl Reporter {
         let client = &self.client;
         let key = &self.key;
         let resource = raft_clusters();
-        let mut written = apply_status(client, &resource, key, uid.as_deref(), json!(status)).await;
-        for reduced in status.for_released_definitions() {
-            if !written.as_ref().is_err_and(CallError::may_be_undeclared_field) {
-                break;
-            }
-            written = apply_status(client, &resource, key, uid.as_deref(), json!(reduced)).await;
-        }
+        let reduced = status.for_released_definitions();
+        let written = apply_status(client, &resource, key, uid.as_deref(), &status, &reduced).await;
         let is_written = note_status(written, key, failures, now);
         if is_written {
             self.written = Some((status, now));
@@ -251,8 +247,27 @@ impl Reporter {
     }
 }
 
-/// Replaces the status of the resource with that UID.
-pub async fn apply_status(
+/// Replaces the status of the resource with that UID. The API server refuses a whole status for one field that its CRD lacks, so the
+/// `reduced` forms for older CRDs are then tried in turn.
+pub async fn apply_status<S: Serialize + Sync>(
+    client: &Client,
+    resource: &ApiResource,
+    key: &Key,
+    uid: Option<&str>,
+    status: &S,
+    reduced: &[S],
+) -> Result<(), CallError> {
+    let mut written = replace_status(client, resource, key, uid, json!(status)).await;
+    for status in reduced {
+        if !written.as_ref().is_err_and(CallError::may_be_undeclared_field) {
+            break;
+        }
+        written = replace_status(client, resource, key, uid, json!(status)).await;
+    }
+    written
+}
+
+async fn replace_status(
     client: &Client,
     resource: &ApiResource,
     key: &Key,

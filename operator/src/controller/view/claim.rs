@@ -104,6 +104,22 @@ impl ClaimView {
         sizes.into_iter().flatten().min_by_key(|size| bytes(size))
     }
 
+    /// The requested size in bytes.
+    pub fn requested_bytes(&self) -> Option<u128> {
+        bytes(self.size.as_deref()?)
+    }
+
+    /// The size of its volume in bytes.
+    pub fn capacity_bytes(&self) -> Option<u128> {
+        bytes(self.capacity.as_deref()?)
+    }
+
+    /// Whether its volume has yet to reach the requested size.
+    pub fn is_growing(&self) -> bool {
+        let sizes = self.capacity_bytes().zip(self.requested_bytes());
+        sizes.is_some_and(|(capacity, requested)| capacity < requested)
+    }
+
     /// Whether it has a volume.
     pub fn is_bound(&self) -> bool {
         !self.pending && !self.lost

@@ -481,11 +481,26 @@ pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_
     let refusal = team.try_patch(&json!({"delay": "401d"})).unwrap_err();
     assert!(refusal.contains("at most 400d"), "{refusal}");
     team.try_patch(&json!({"delay": "1s"})).unwrap();
+    let reserved = json!({"env": [{"name": "REPLICATOR_HTTP_TOKEN_FILE", "value": "/token"}]});
+    let refusal = team.try_patch(&reserved).unwrap_err();
+    assert!(refusal.contains("use the field"), "{refusal}");
+    let settings = json!({
+        "podLabels": {"team": "blue"},
+        "podAnnotations": {"note": "kept"},
+        "nodeSelector": {"kubernetes.io/os": "linux"},
+        "tolerations": [{"key": "workers", "operator": "Exists"}],
+        "env": [{"name": "RUST_LOG", "value": "info"}],
+    });
+    team.try_patch(&settings).unwrap();
     let http = json!({"url": null, "urlSecretName": "hook"});
     team.try_patch(&json!({"replicas": 2, "prefixes": ["orders/", "refunds/"], "http": http}))
         .unwrap();
     team.until("Ready", true, "Running");
     assert_eq!(team.object().unwrap()["status"]["ready"], "2/2");
+    let labelled = team.kubectl(&["get", "pods", "--selector=team=blue", "--output=yaml"]);
+    for part in ["note: kept", "os: linux", "key: workers", "name: RUST_LOG"] {
+        assert!(labelled.contains(part), "{part}: {labelled}");
+    }
     team.raftctl(&["consumer", "pause", &team.consumer()]).unwrap();
     expect("Degraded", false, "Paused", "consumer resume");
     assert_eq!(team.object().unwrap()["status"]["paused"], true);

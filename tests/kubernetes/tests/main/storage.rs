@@ -64,6 +64,87 @@ pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Im
     toolbox.until_verified(&cluster, 3);
 }
 
+/// The test needs no driver that expands volumes. Without one, the step stays in progress, as it does while a cloud delays it.
+pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images) {
+    const NEARLY_FULL: &str = "VolumeNearlyFull";
+    const REQUEST: &str = "/spec/resources/requests/storage";
+    const ROUNDS_MAX: u32 = 40;
+    let installed = Installation::new("growth", images);
+    let class = Class::without_expansion(&installed);
+    let mut spec = small(1);
+    spec["storage"]["size"] = json!("64Mi");
+    spec["storage"]["storageClassName"] = json!(class.0);
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(1);
+    let pods = cluster.pod_uids();
+    let toolbox = Toolbox::new(&installed, None);
+    let endpoints = cluster.endpoints(1);
+    let round = LOAD.map(|flag| {
+        if flag.starts_with("--duration") {
+            "--duration=2s"
+        } else {
+            flag
+        }
+    });
+    let load = [&["--endpoints", &endpoints][..], &round].concat();
+    if (0..ROUNDS_MAX).all(|_| toolbox.raftctl(&load).is_ok()) {
+        requirements::skip("volumes are larger than requested");
+    }
+    cluster.until_reason(NEARLY_FULL, true, "NoMaxSize");
+
+    cluster.patch(&json!({"storage": {"maxSize": "512Mi"}}));
+    cluster.until_reason(NEARLY_FULL, true, "CannotGrow");
+    cluster.until("StorageResizeUnsupported", true);
+
+    let allow = r#"--patch={"allowVolumeExpansion":true}"#;
+    installed.kubectl(&["patch", "storageclass", &class.0, allow]);
+    // A change of the spec ends the pause after the refusal.
+    cluster.patch(&json!({"storage": {"maxSize": "1Gi"}}));
+    let until_doubled = |kind: &str, name: &str, pointer: &str| {
+        eventually(&format!("twice the size in {kind} {name}"), || {
+            let size = installed.object(kind, name)?.pointer(pointer).cloned();
+            (size == Some(json!("128Mi")))
+                .then_some(())
+                .ok_or_else(|| format!("{size:?}"))
+        });
+    };
+    until_doubled("pvc", "data-demo-0", REQUEST);
+    cluster.until("StorageResizeUnsupported", false);
+    until_doubled(
+        "statefulset",
+        "demo",
+        &format!("/spec/volumeClaimTemplates/0{REQUEST}"),
+    );
+    assert_eq!(cluster.text("/spec/storage/size").unwrap(), "64Mi");
+    assert_eq!(cluster.pod_uids(), pods);
+    cluster.delete();
+}
+
+/// A copy of the default storage class, which one test may change.
+struct Class(String);
+
+impl Class {
+    fn without_expansion(installed: &Installation) -> Self {
+        const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+        let mut classes = installed.objects("storageclasses", "").unwrap().into_iter();
+        let mut copy = classes
+            .find(|class| class["metadata"]["annotations"][DEFAULT] == "true")
+            .unwrap();
+        copy["metadata"] = json!({"name": installed.namespace()});
+        copy["allowVolumeExpansion"] = json!(false);
+        installed.apply(&copy).unwrap();
+        Self(installed.namespace().to_owned())
+    }
+}
+
+impl Drop for Class {
+    fn drop(&mut self) {
+        if let Err(why) = try_run("kubectl", &["delete", "storageclass", &self.0]) {
+            println!("storage class {} stays: {why}", self.0);
+        }
+    }
+}
+
 /// Waits until a condition has the commands for the next volume, runs them, and waits until the condition has moved on.
 fn replace_as_advised(cluster: &RaftCluster<'_>, kind: &str) {
     let advised = || -> Result<Option<String>, String> {

@@ -5,6 +5,7 @@ mod copy;
 mod feature_level;
 mod fields;
 mod formation;
+mod growth;
 mod history;
 mod labels;
 mod lost_volumes;

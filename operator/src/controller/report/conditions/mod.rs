@@ -9,6 +9,7 @@ mod diverged;
 mod feature_level;
 mod history;
 mod lost;
+mod nearly_full;
 pub mod parked;
 pub mod quorum;
 mod resize;
@@ -90,6 +91,7 @@ pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
         context.restored(),
         context.feature_level_pending(),
         context.history_incomplete(),
+        context.volume_nearly_full(),
         context.paused(),
         context.reconciling(),
         context.stalled(),

@@ -5,8 +5,8 @@ use raftlog_proto::v1::Member;
 use super::Context;
 use super::lost::{Deletion, replacement};
 use crate::controller::apply::failures::Failure;
-use crate::controller::plan::claim_template;
 use crate::controller::plan::step::Step;
+use crate::controller::plan::{claim_template, growth};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::claim::ClaimView;
 use crate::quantity::bytes;
@@ -55,7 +55,11 @@ impl Context<'_> {
             );
         };
         let back = self.smallest_volume().map_or_else(String::new, |previous| {
-            format!("; or return to spec.storage.size {previous}")
+            if self.desired.cluster.spec.storage.max_size.is_some() {
+                format!("; or set both spec.storage.size and maxSize to {previous}")
+            } else {
+                format!("; or return to spec.storage.size {previous}")
+            }
         });
         let message = format!(
             "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{back}{replace}",
@@ -94,10 +98,9 @@ impl Context<'_> {
     /// The instructions for replacing the next volume that cannot get the size or the class of the spec; none if there is no such volume.
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
-        let size = bytes(&self.desired.cluster.spec.storage.size);
-        let cannot_grow = |claim: &ClaimView| {
-            self.resize_refusal().is_some() && claim.size.as_deref().and_then(bytes) < size
-        };
+        let size = bytes(&growth::wanted_size(self.desired, self.observed));
+        let cannot_grow =
+            |claim: &ClaimView| self.resize_refusal().is_some() && claim.requested_bytes() < size;
         let mut unfit: Vec<_> = self
             .wanted_pods()
             .filter_map(|(node, pod)| Some((node, pod?, self.observed.claims.get(&node)?)))

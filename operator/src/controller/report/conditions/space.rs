@@ -64,6 +64,11 @@ impl Context<'_> {
             Some(next) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
             ),
+            None if self.desired.cluster.spec.storage.max_size.is_some() => {
+                format!(
+                    "the disk is full in {pods}: VolumeNearlyFull says whether the volume grows, and what to do"
+                )
+            }
             None => format!(
                 "the disk is full in {pods}: raise spec.storage.size, or delete other files on the volume; if volumes cannot grow, raise \
                  it all the same, and this message says how to replace them"

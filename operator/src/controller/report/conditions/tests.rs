@@ -360,6 +360,36 @@ fn a_filling_volume_is_mentioned_and_degrades_nothing() {
 }
 
 #[test]
+fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
+    const KIND: &str = "VolumeNearlyFull";
+    const GROWS: &str = "storage: {maxSize: 8Gi}";
+    let mut world = ready_world(1);
+    assert_eq!(find(&world, &Failures::default(), KIND).is, None);
+    for (storage, size, capacity, percent, reason) in [
+        ("storage: {}", "1Gi", "1Gi", 79, "EnoughSpace"),
+        ("storage: {}", "1Gi", "1Gi", 80, "NoMaxSize"),
+        ("storage: {maxSize: 1Gi}", "1Gi", "1Gi", 80, "AtMaxSize"),
+        (GROWS, "2Gi", "2Gi", 80, "NotGrowing"),
+        (GROWS, "2Gi", "1Gi", 80, "Growing"),
+        (GROWS, "1Gi", "1Gi", 80, "Growing"),
+    ] {
+        world.set_spec(&format!("replicas: 1\n{storage}"));
+        world.size_claims(size, capacity);
+        world.fill(1, 1_000, percent);
+        let state = find(&world, &Failures::default(), KIND);
+        assert_eq!(state.reason, reason);
+        assert_eq!(state.is, Some(reason != "EnoughSpace"), "{reason}");
+    }
+    let mut failures = Failures::default();
+    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    assert_eq!(find(&world, &failures, KIND).reason, "CannotGrow");
+    let advice = find(&world, &failures, "StorageResizeUnsupported").message;
+    for part in ["maxSize to 1Gi", "new volumes one at a time"] {
+        assert!(advice.contains(part), "{advice}");
+    }
+}
+
+#[test]
 fn snapshots_that_fail_repeatedly_are_reported_with_their_cause() {
     let mut world = ready_world(3);
     for (attempts, reason) in [(2, "Fine"), (3, "SnapshotsFail")] {
