@@ -60,6 +60,28 @@ tests:
                 the missing nodes, and start them.
               runbook_url: docs/runbooks.md#raftnoleader
 
+  # The standby "near" is always thousands of operations behind, but only for seconds.
+  - name: standbys fall behind
+    interval: 30s
+    input_series:
+      - {series: 'raftlog_node_commit_index{raftcluster="demo", pod="voter"}', values: '9000+9000x20'}
+      - {series: 'raftlog_node_commit_index{raftcluster="demo", pod="near", instance="a:8001", standby="true"}', values: '5000+9000x20'}
+      - {series: 'raftlog_node_commit_index{raftcluster="demo", pod="cut-off", instance="b:8001", standby="true"}', values: '9000x20'}
+      - {series: 'raftlog_replicator_commit_index{raftcluster="demo", pod="cut-off", instance="b:9001", standby="true"}', values: '9000x20'}
+      - {series: 'raftlog_node_commit_index{raftcluster="demo", pod="copying", instance="c:8001", standby="true"}', values: '9000+9000x20'}
+      - {series: 'raftlog_replicator_commit_index{raftcluster="demo", pod="copying", instance="c:9001", standby="true"}', values: '0+100x20'}
+      - {series: 'up{raftcluster="demo", pod="down", instance="d:8001", standby="true"}', values: '0x20'}
+      - {series: 'raftlog_node_commit_index{raftcluster="idle", pod="voter"}', values: '7x20'}
+      - {series: 'raftlog_node_commit_index{raftcluster="idle", pod="level", instance="e:8001", standby="true"}', values: '7x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="RaftStandbyBehind", alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: count by (pod) (ALERTS{alertname="RaftStandbyBehind", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{pod="cut-off"}', value: 1}
+          - {labels: '{pod="copying"}', value: 1}
+          - {labels: '{pod="down"}', value: 1}
+
   - name: a disk completes nothing
     interval: 30s
     input_series:

@@ -62,6 +62,26 @@ groups:
             members, and bring them back.
           runbook_url: docs/runbooks.md#raftquorumatrisk
 
+      # The label standby comes from the scrape configuration. A standby that is cut off does not know its lag, so it is compared with
+      # what the others had a minute ago. Its replicator counts too, because a recovery needs the history.
+      - alert: RaftStandbyBehind
+        expr: |
+          count by (namespace, raftcluster, pod) (
+            (raftlog_replicator_commit_index{standby="true"} or raftlog_node_commit_index{standby="true"})
+            < on (namespace, raftcluster) group_left ()
+            max by (namespace, raftcluster) (raftlog_node_commit_index offset 1m)
+            or up{standby="true", raftcluster!=""} == 0
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The standby of cluster {{ $labels.raftcluster }} is behind
+          description: >-
+            The standby{{ with $labels.pod }} {{ . }}{{ end }} of cluster {{ $labels.raftcluster }} is more than a minute behind, or does
+            not respond. A failover would lose the operations that it lacks. Run raftctl status, and check the link between the sites.
+          runbook_url: docs/runbooks.md#raftstandbybehind
+
       - alert: RaftFrequentElections
         expr: max by (namespace, raftcluster) (increase(raftlog_node_leader_changes_total[15m])) >= 5
         for: 5m

@@ -81,6 +81,7 @@ mod skipped;
 mod slow_links;
 mod snapshots;
 mod soak;
+mod standby;
 mod state_machine_test;
 mod state_machine_versions;
 mod state_machines;

@@ -25,24 +25,32 @@ const LATE_CALLS: u32 = 2_000;
 
 /// What a relay does to each direction of each connection.
 #[derive(Clone, Copy, Default)]
-struct Link {
+pub(crate) struct Link {
     delay: Duration,
     time_per_byte: Duration,
 }
 
 impl Link {
+    pub(crate) fn delayed(delay: Duration) -> Self {
+        Self {
+            delay,
+            ..Self::default()
+        }
+    }
+
     /// Starts a relay, and returns its address and the number of its connections. It takes all bytes at once, like a proxy, so a sender
     /// cannot see how far they have got.
-    async fn to(self, target: impl Into<SocketAddr>) -> (String, Arc<AtomicUsize>) {
+    pub(crate) async fn to(self, target: impl Into<SocketAddr>) -> (String, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = target.into();
         let address = listener.local_addr().unwrap();
         let connections = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&connections);
         tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await
-                && let Ok(far) = TcpStream::connect(target).await
-            {
+            while let Ok((near, _)) = listener.accept().await {
+                let Ok(far) = TcpStream::connect(target).await else {
+                    continue;
+                };
                 counted.fetch_add(1, Ordering::Relaxed);
                 let near = near.into_split();
                 let far = far.into_split();
@@ -126,12 +134,7 @@ async fn tell_slow_from_hanging(sdk: Sdk) {
 async fn a_client_keeps_its_connection_after_many_late_answers() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let delay = Duration::from_millis(300);
-    let (address, connections) = Link {
-        delay,
-        ..Link::default()
-    }
-    .to(cluster.address(1))
-    .await;
+    let (address, connections) = Link::delayed(delay).to(cluster.address(1)).await;
     let endpoint = Endpoint::parse(&address).unwrap();
     let options = raftlog_client::Options {
         keep_alive: LONG,
