@@ -39,6 +39,7 @@ step_lint() {
   git grep -lzE '^#!.*\b(ba)?sh\b' | xargs -0 shellcheck --external-sources
   shellcheck --shell=bash .ci/*.sh
   actionlint
+  tests/deploy/local
   git ls-files -z '*.py' deploy/olm/generate ':!sdk' | xargs -0 ruff check
   sdk/python/lint
   sdk/go/lint

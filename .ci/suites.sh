@@ -10,6 +10,7 @@ suites=(
   "kubernetes_security $members $on_kubernetes"
   "kubernetes_others   raft-operator,raftctl,key-value $on_kubernetes"
   'platform            - (charts|deploy|tests/platform)/'
+  'docker              - \.dockerignore|deploy/(Dockerfile|compose|links/|volume/)|docs/operating/hosts\.md|tests/deploy/docker'
   'macos               raftctl sdk/rust/'
   'guides              state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
   'watermill           - sdk/go/|node/consumers/'
@@ -22,7 +23,7 @@ suites=(
   'instructions        raft-node node/server/benches/'
   'optimized           raftctl,raft-operator,key-value tests/(processes/src|released)/'
   'throughput          raft-node,raft-replicator tests/(benchmark/src|released)/'
-  'packages            - Cargo\.|deploy/package|cli/raftctl/'
+  'packages            - Cargo\.|deploy/(package|debian/)|cli/raftctl/'
   'release             - Cargo\.|charts/|deploy/|tests/release/'
 )
 
@@ -47,6 +48,7 @@ parts=(
   'kubernetes_others:consumers,applications           12 operator/src/controller/consumer/|cli/push/src/'
   'kubernetes_others:rest                              8 tests/kubernetes/tests/main/'
   'platform                                            5'
+  'docker                                              4'
   'macos                                               6'
   'guides                                              4'
   'watermill                                           2'
@@ -99,6 +101,15 @@ step_kubernetes_others() { kubernetes_part "$1"; }
 step_platform() {
   helm_binary
   tests/platform/check
+}
+
+# Debian's client comes first on PATH, because a newer one may refuse its engine.
+step_docker() {
+  local programs engine=$PWD/target/ci/docker.io/usr
+  docker_tools
+  programs=$(stripped raftctl raft-replicator raft-operator key-value)
+  PATH=$engine/sbin:$engine/bin:$PATH tests/deploy/docker "$programs"
+  rm -r "$programs"
 }
 
 # Types only: without Apple's SDK, nothing can be linked, and the C files of ring are left out.
@@ -215,6 +226,7 @@ step_throughput() {
 
 # The packages, and the binaries of cargo install, run without the source.
 step_packages() {
+  systemd_tools
   CARGO_TARGET_DIR=$PWD/target deploy/package-test target/dist
 }
 

@@ -187,6 +187,26 @@ benchmark_peers() {
   ln -sf "$PWD/target/ci/etcd-server/usr/bin/etcd" target/ci/tools/bin
 }
 
+# Debian's Docker engine, and plugins that work with its version.
+docker_tools() {
+  [ -x target/ci/docker.io/usr/sbin/dockerd ] || extract_package docker.io
+  conda_binary docker-compose docker-compose=2.40.1 || docker_plugin compose github.com/docker/compose/v2@v2.40.1 ./cmd
+  conda_binary docker-buildx docker-buildx=0.17.1 || docker_plugin buildx github.com/docker/buildx@v0.17.1 ./cmd/buildx
+}
+
+# `go install` would give the binary another name. Compose asks buildx for its version.
+docker_plugin() { # NAME MODULE PACKAGE
+  local source
+  source=$(go mod download -json "$2" | jq --raw-output .Dir)
+  go build -C "$source" -mod=readonly -ldflags "-X ${2%@*}/version.Version=${2#*@}" -o "$PWD/target/ci/tools/bin/docker-$1" "$3"
+}
+
+systemd_tools() {
+  if type systemd-analyze systemd-sysusers &>/dev/null; then return; fi
+  apt-get -qq update
+  DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends systemd >/dev/null
+}
+
 # Only releases and their tests need these.
 step_release_tools() {
   if ! type skopeo jq ip aarch64-linux-gnu-gcc qemu-aarch64-static &>/dev/null; then

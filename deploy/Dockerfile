@@ -28,12 +28,14 @@ WORKDIR /src
 COPY . .
 # The context has no .git.
 ARG RAFTLOG_COMMIT=""
+# The profile release builds sooner, because it has no link-time optimization across crates.
+ARG PROFILE=dist
 # Without symbols, an image has a sixth of the size. Packages are named to leave out features that only tests need.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist \
+    CARGO_PROFILE_DIST_STRIP=symbols CARGO_PROFILE_RELEASE_STRIP=symbols cargo build --locked --profile "${PROFILE}" \
         --package raft-replicator --package raftctl --package raft-operator --package key-value \
-    && cd target/dist && cp raft-replicator raftctl raft-operator key-value /
+    && cd "target/${PROFILE}" && cp raft-replicator raftctl raft-operator key-value /
 
 # A Raft server with raftctl.
 FROM ${BASE_IMAGE} AS raft-node

@@ -6,9 +6,11 @@
 # defaults. Other hosts cannot connect: this cluster has neither TLS nor access rules.
 name: raft
 
+# Only node1 and q4node1 build the two images, because builds of the same tag can collide. The other services use these images, and must
+# not look for them in a registry.
 x-node: &node
   image: raft-node
-  build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-node}
+  pull_policy: never
   networks: [raft-net]
   restart: on-failure
   # After SIGTERM, a node transfers leadership and forwards requests for two more seconds.
@@ -19,7 +21,7 @@ x-node: &node
 
 x-replicator: &replicator
   image: raft-replicator
-  build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-replicator}
+  pull_policy: never
   networks: [raft-net]
   restart: on-failure
   stop_grace_period: 10s
@@ -32,6 +34,7 @@ x-peers: &peers 1=node1:5001,2=node2:5002,3=node3:5003,4=node4:5004,5=node5:5005
 services:
   node1:
     <<: *node
+    build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-node}
     environment:
       RAFT_ID: "1"
       RAFT_LISTEN: 0.0.0.0:5001
@@ -107,6 +110,7 @@ services:
 
   q4node1:
     <<: *replicator
+    build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-replicator}
     environment:
       RAFT_ID: "1"
       RAFT_REPLICATOR_NAME: q4node1

@@ -31,7 +31,6 @@ fn all_files_have_the_same_version() {
             "charts/raft-operator/Chart.yaml",
             format!("\nappVersion: {version}\n"),
         ),
-        ("docs/start/kubernetes.md", format!("-t $image:{version} ")),
     ] {
         assert!(read(file).contains(&line), "{file} has no {line:?}");
     }

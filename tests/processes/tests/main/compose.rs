@@ -1,5 +1,4 @@
-//! Compares `deploy/compose.yaml` with the documented names and ports. It is only read, because running it needs a
-//! container engine.
+//! Compares `deploy/compose.yaml` with the documented names and ports. `tests/deploy/docker` runs it.
 
 use processes::binaries;
 use serde_json::Value;
@@ -43,7 +42,7 @@ fn services_have_the_documented_ports_and_network() {
             node["environment"]["RAFT_REPLICATOR"],
             format!("http://q4node{n}:600{n}")
         );
-        assert_eq!(node["build"]["target"], "raft-node");
+        assert_eq!(node["image"], "raft-node");
         let replicator = &compose["services"][format!("q4node{n}")];
         assert!(
             strings(&replicator["ports"]).contains(format!("127.0.0.1:600{n}:600{n}").as_str()),
@@ -54,7 +53,7 @@ fn services_have_the_documented_ports_and_network() {
             format!("0.0.0.0:600{n}")
         );
         assert_eq!(replicator["environment"]["RAFT_ID"], n.to_string());
-        assert_eq!(replicator["build"]["target"], "raft-replicator");
+        assert_eq!(replicator["image"], "raft-replicator");
     }
     for (name, service) in services {
         for port in strings(&service["ports"]) {
@@ -74,6 +73,20 @@ fn services_have_the_documented_ports_and_network() {
         strings(&compose["services"]["client"]["command"]).first(),
         Some(&"--interval")
     );
+}
+
+#[test_support::test]
+fn each_image_is_built_once_and_never_pulled() {
+    let compose = compose();
+    let mut built = Vec::new();
+    for (name, service) in compose["services"].as_object().expect("services") {
+        assert_eq!(service["pull_policy"], "never", "{name}");
+        if let Some(target) = service["build"]["target"].as_str() {
+            assert_eq!(service["image"], target, "{name}");
+            built.push(target);
+        }
+    }
+    assert_eq!(built, ["raft-node", "raft-replicator"]);
 }
 
 /// Data survive a new container: each stateful service has its own named volume, at the data directory of its image.
