@@ -9,6 +9,7 @@ use processes::namespace::Namespace;
 use processes::python::Python;
 use processes::reaper::Registration;
 use processes::{manual, network};
+use regex::Regex;
 use test_support::process::{Signal, signal_group};
 use test_support::{cargo, requirements};
 
@@ -39,10 +40,13 @@ fn commands_of_the_quickstart_pass() {
     assert_eq!(blocks[0], DEMO);
     let demo = Demo::start(DEMO);
     network::runtime().block_on(manual::follow(&blocks[1], "hello"));
-    run("docs/start/quickstart.md", &blocks[2]);
+    let output = run("docs/start/quickstart.md", &blocks[2..5].concat());
+    for shipped in ["orders/1 placed", "orders/1 paid", "orders/2 placed"] {
+        assert!(output.lines().any(|line| line == shipped), "{output}");
+    }
     demo.stop();
     // In one shell, as functions and variables are used again.
-    run("docs/start/quickstart.md", &blocks[3..].concat());
+    run("docs/start/quickstart.md", &blocks[5..].concat());
 }
 
 #[test_support::test]
@@ -74,21 +78,28 @@ fn commands_of_the_consume_guide_pass() {
     demo.stop();
 }
 
-/// Runs the blocks of a page in one shell, and checks each output that a comment announces.
-fn run_with_outputs(page: &str) {
-    let script = blocks(page).concat();
-    let lines = script.lines().map(|line| match line.split_once("    # ") {
-        Some((command, output)) => format!("test \"$({command})\" = '{output}'\n"),
-        None => format!("{line}\n"),
+/// The `sh` blocks of a page as one script. It checks the output of each block that is followed by "This prints:".
+pub(crate) fn script_with_checks(page: &str) -> String {
+    let text = fs::read_to_string(root().join(page)).unwrap();
+    let block = Regex::new(r"(?s)```sh\n(.*?)```(?:\n\nThis prints:\n\n```text\n(.*?)\n```)?").unwrap();
+    let blocks: Vec<_> = block.captures_iter(&text).collect();
+    assert!(
+        blocks.iter().any(|found| found.get(2).is_some()),
+        "{page} announces no output"
+    );
+    let commands = blocks.iter().map(|found| match found.get(2) {
+        Some(output) => format!("test \"$({})\" = '{}'\n", &found[1], output.as_str()),
+        None => found[1].to_owned(),
     });
-    run(page, &lines.collect::<String>());
+    commands.collect()
 }
 
 #[test_support::test]
 fn steps_from_an_executor_to_a_consumer_leave_no_gap() {
     let _network = network();
     requirements::binary("jq");
-    run_with_outputs("docs/reference/executors.md");
+    let page = "docs/reference/executors.md";
+    run(page, &script_with_checks(page));
 }
 
 #[test_support::test]
@@ -97,7 +108,7 @@ fn commands_of_the_delivery_guide_pass() {
     requirements::binary("python3");
     requirements::binary("curl");
     let page = "docs/guides/delivery.md";
-    run_with_outputs(page);
+    run(page, &script_with_checks(page));
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
     let text = read(page);
     let excerpt = text

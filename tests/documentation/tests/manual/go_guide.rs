@@ -3,24 +3,20 @@
 use std::fs;
 
 use raft_operator::crd::RaftCluster;
-use regex::Regex;
 use test_support::requirements;
 
-use crate::commands::{blocks, network, run};
+use crate::commands::{network, run, script_with_checks};
 
 const PAGE: &str = "docs/guides/go.md";
 /// The last command that needs the registry.
 const BUILD: &str = "\ngo build -o locks .\n";
 
 #[test_support::test]
-fn commands_of_the_go_guide_pass_and_print_what_their_comments_say() {
+fn commands_of_the_go_guide_pass_and_print_what_it_says() {
     requirements::binary("go");
     let directory = tempfile::tempdir().unwrap();
     let temporary = directory.path().display();
-    let commands = blocks(PAGE).concat();
-    let with_output = Regex::new(r"(?m)^((?:raftctl -o raw|go run) .*?) +# (.*)$").unwrap();
-    assert_eq!(with_output.find_iter(&commands).count(), 4);
-    let commands = with_output.replace_all(&commands, r#"test "$$($1)" = '$2'"#);
+    let commands = script_with_checks(PAGE);
     let (setup, rest) = commands.split_once(BUILD).unwrap();
     let save = format!("ln -s \"$PWD\" '{temporary}/module'\ndeclare -p PATH CGO_ENABLED > state");
     run(

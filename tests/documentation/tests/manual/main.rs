@@ -8,6 +8,7 @@ mod monitoring;
 mod publishing;
 mod python_guide;
 mod rust_guide;
+mod shell_blocks;
 mod shop_guides;
 
 use std::collections::BTreeSet;

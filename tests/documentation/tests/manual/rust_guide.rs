@@ -9,17 +9,14 @@ use documentation::root;
 use regex::Regex;
 use test_support::cargo;
 
-use crate::commands::{blocks, network, run};
+use crate::commands::{network, run, script_with_checks};
 
 const PAGE: &str = "docs/guides/rust.md";
 
 #[test_support::test]
-fn commands_of_the_rust_guide_pass_and_print_what_their_comments_say() {
+fn commands_of_the_rust_guide_pass_and_print_what_it_says() {
     let directory = tempfile::tempdir().unwrap();
-    let commands = blocks(PAGE).concat();
-    let with_output = Regex::new(r"(?m)^(raftctl -o raw .*?) +# (.*)$").unwrap();
-    assert_eq!(with_output.find_iter(&commands).count(), 4);
-    let commands = with_output.replace_all(&commands, r#"test "$$($1)" = '$2'"#);
+    let commands = script_with_checks(PAGE);
     let (setup, rest) = commands.split_once("\ncargo build\n").unwrap();
     // The rest runs in a network without the registry.
     let first = format!(

@@ -25,7 +25,7 @@ const INDEX: u64 = 7;
 async fn follow(cluster: &Cluster, words: &str, data_directory: &str) -> Finished {
     let blocks = manual::blocks(PAGE, "shell").concat().replace("\\\n", "");
     let line = blocks.lines().find(|line| line.contains(words)).expect(words);
-    let line = (line.split(" #").next().unwrap())
+    let line = line
         .replace("s3://backups/raftlog", &url(cluster))
         .replace("s3://backups/old", &url(cluster))
         .replace("s3://backups/new", &format!("{}-new", url(cluster)))
