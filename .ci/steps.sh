@@ -46,6 +46,11 @@ step_lint() {
   npm run --silent --prefix sdk/typescript lint
 }
 
+step_site() {
+  site_tools
+  docs/site/build.py --mermaid target/ci/mermaid/package ${CI_SOURCE_URL:+--source "$CI_SOURCE_URL"}
+}
+
 # It needs the internet, and can fail without a change, so only the nightly workflow asks for it.
 step_advisories() {
   cargo deny --locked check advisories

@@ -91,6 +91,18 @@ conda_binary() { # NAME PACKAGE
     mkdir -p target/ci/tools/bin && ln -sf "$PWD/target/ci/conda-$1/bin/$1" target/ci/tools/bin
 }
 
+# The package of Mermaid has a script with all its dependencies, so npm only downloads it.
+site_tools() {
+  local mdbook=0.5.2 mermaid=11.12.0 directory=target/ci/mermaid
+  conda_binary mdbook mdbook=$mdbook || cargo install --quiet --locked --debug --root target/ci/tools mdbook@$mdbook
+  mkdir -p $directory
+  if [ ! -f $directory/mermaid-$mermaid.tgz ]; then
+    command -v npm >/dev/null || fail "the site needs Mermaid, and there is no npm to download it: install Node.js"
+    npm pack --silent --pack-destination $directory mermaid@$mermaid
+  fi
+  tar --extract --file $directory/mermaid-$mermaid.tgz --directory $directory package/dist/mermaid.min.js package/LICENSE
+}
+
 # Only some suites need it before a cluster brings its own.
 helm_binary() {
   conda_binary helm kubernetes-helm=3 || go_binary helm helm.sh/helm/v3/cmd/helm@v3.21.4

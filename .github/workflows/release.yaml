@@ -53,3 +53,22 @@ jobs:
       - run: .ci/publish
         env:
           GH_TOKEN: ${{ github.token }}
+  # This job pushes a branch, because GitHub's action for Pages needs id-token, with which the job could also sign releases.
+  site:
+    needs: publish
+    if: ${{ !contains(github.ref_name, '-') }}
+    permissions:
+      contents: write
+      pages: write
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/run site
+        env:
+          CI_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}
+      - run: .ci/publish-site
+        env:
+          GH_TOKEN: ${{ github.token }}
