@@ -17,6 +17,8 @@ SITE = ROOT / "target/site"
 STAGE = SITE / "src"
 # Code is matched too, so that nothing in it is taken for a link.
 CODE_OR_LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\((?P<path>[^)\s#:]+)(?P<anchor>#[^)\s]*)?\)", re.DOTALL)
+# The search takes `spec.storage.size` for one word. A table's row for such a field gets its last name as a hidden word.
+FIELD_ROW = re.compile(r"^\| `[\w.\[\]]+\.(?P<name>\w+)`", re.MULTILINE)
 
 
 def listed_pages() -> set[Path]:
@@ -52,8 +54,10 @@ def stage_page(page: Path, published: set[Path], source: str) -> None:
             address = f"{source}/{target.relative_to(ROOT)}"
         return f"]({address}{link['anchor'] or ''})"
 
+    text = CODE_OR_LINK.sub(rewrite, page.read_text())
+    text = FIELD_ROW.sub(r"\g<0> <span hidden>\g<name></span>", text)
     copy.parent.mkdir(parents=True, exist_ok=True)
-    copy.write_text(CODE_OR_LINK.sub(rewrite, page.read_text()))
+    copy.write_text(text)
 
 
 def stage_assets(mermaid: Path) -> None:
