@@ -286,9 +286,10 @@ mod tests {
         for group in groups.map(|group| Some(group.get_name())).chain([None]) {
             for word in typos.iter().flatten().map(String::as_str).chain(others) {
                 let line = ["raftctl"].into_iter().chain(group).chain([word, "3"]);
-                // `consumer delete` is a command.
+                // `consumer delete` and `import` are commands.
                 let Err(error) = Arguments::try_parse_from(line) else {
-                    assert_eq!((group, word), (Some("consumer"), "delete"));
+                    let commands = [(Some("consumer"), "delete"), (None, "import")];
+                    assert!(commands.contains(&(group, word)), "{group:?} {word}");
                     continue;
                 };
                 let message = describe(&error);

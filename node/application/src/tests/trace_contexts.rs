@@ -117,7 +117,8 @@ fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
     assert_eq!(keys.get(stamp.key).unwrap().stamp, stamp);
 
     cluster.connect_replicator(1, Some(FeatureLevel::UNTRACED_KEYS));
-    cluster.run(5 * SECOND);
+    // A cluster with operations waits ten minutes before it raises its level.
+    cluster.run(11 * 60 * SECOND);
     assert_eq!(cluster.levels(), [FeatureLevel::UNTRACED_KEYS]);
     assert_eq!(retry(&mut cluster, keyed(2, TRACED), None), Ok(1));
     assert_eq!(retry(&mut cluster, keyed(3, RETRIED), Some(UNTRACED)), Ok(1));

@@ -207,10 +207,14 @@ impl Consumer {
         } else {
             request.limit as usize
         };
-        let mut queues = Vec::new();
+        let mut queues: Vec<v1::Queue> = Vec::new();
         let mut bytes = 0;
-        for (subject, queue) in selected.iter().take(limit) {
-            if bytes > LIST_BYTES_MAX {
+        for (subject, queue) in &selected {
+            // Redelivered queues may share an index until they are read, and the next page begins after it.
+            let shares_index = queues
+                .last()
+                .is_some_and(|last| last.index == queue.shown_index().0);
+            if bytes > LIST_BYTES_MAX || (queues.len() >= limit && !shares_index) {
                 break;
             }
             let queue = self.describe_queue(subject, queue);

@@ -2,7 +2,7 @@
 
 use raftlog_consumers::Limits;
 use raftlog_proto::v1::LeaseAction::{Ack, Park};
-use raftlog_proto::v1::{ConsumerOrder, ConsumerSettings};
+use raftlog_proto::v1::{ConsumerOrder, ConsumerSettings, ListQueuesRequest};
 
 use crate::rig::{Rig, defaults, filtered, outcome, shown};
 
@@ -61,6 +61,23 @@ fn it_includes_what_passed_while_a_leased_subject_was_outside_the_filter() {
     rig.affected(rig.redelivering("a", 1));
     rig.end(&lease, Ack);
     rig.lease(9, "a:1,2");
+}
+
+#[test]
+fn no_page_of_queues_ends_between_redeliveries_from_the_same_index() {
+    let mut rig = Rig::with("a b c", defaults());
+    let leases = rig.pull(9, 9);
+    rig.end_all(&leases, Ack);
+    // Retention keeps the queues from finding their operations.
+    rig.first = 2;
+    for subject in ["b", "c"] {
+        rig.affected(rig.redelivering(subject, 1));
+    }
+    let page = rig.list(ListQueuesRequest {
+        limit: 1,
+        ..rig.listing()
+    });
+    assert_eq!(page.queues.len(), 2);
 }
 
 #[test]

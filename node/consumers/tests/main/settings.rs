@@ -99,6 +99,7 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         max_attempts: Some(3),
         owner: Some("root".into()),
         attempt_timeout_milliseconds: Some(0),
+        delay_milliseconds: Some(0),
         ..filtered(&["a", "b"], &[])
     };
     for settings in [

@@ -49,7 +49,7 @@ pub(crate) static ROUTES: [Route; 13] = [
     Route {
         method: Method::GET,
         path: "/v1/consumers",
-        parameters: &["subject", "timeout"],
+        parameters: &["timeout", "subject"],
         rpc: "/raftlog.v1.Consumers/ListConsumers",
         body_max: None,
         call: requests::list,

@@ -339,7 +339,11 @@ async fn a_subject_is_explained_from_its_failure_through_a_pause_to_its_redelive
 
 #[test_support::test]
 async fn scheduled_operations_are_shown_and_are_no_problem() {
-    let cluster = Cluster::start(Options::quick().of(1).with_node_flags(&["--allow-erasure"])).await;
+    let mut options = Options::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all", "--allow-erasure"]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let cluster = Cluster::start(options).await;
     let consumer = Consumer::at(&cluster, 1, "c");
     let says = async |line: &str, words: &[&str]| {
         raftctl(&cluster, line).await.expect(0, words);
