@@ -59,7 +59,7 @@ impl Consumer {
         let mut skipped = Skipped::default();
         let due_through = self.due_through(context);
         plant!(context.planted, OpenQueueIgnoresDelay, let due_through = raftlog_time::UnixMicros(u64::MAX));
-        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts);
+        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts, context);
         if first_attempt.is_none() && !self.can_open(context) {
             // Look for a queue to open behind the matches of the open ones.
             self.pass_open_queues(budget, WhenFull::Pass);
@@ -78,7 +78,8 @@ impl Consumer {
             // With the order `log`, the queue may have operations that this worker has not declared.
             for cached in cached
                 .take(wanted)
-                .take_while(|it| pull.wants(&it.operation.subject) && it.time() <= due_through)
+                .take_while(|it| pull.wants(&it.operation.subject))
+                .take_while(|it| it.time() <= due_through && !self.is_early_for(pull, it, context))
             {
                 let is_first_of_answer = count == 0 && leases.is_empty();
                 if bytes + cached.weight > pull.bytes_max && !is_first_of_answer {
@@ -141,6 +142,10 @@ impl Consumer {
         pull.wants(&first.operation.subject) && !self.bars.holds(&first.queue, &pull.worker)
     }
 
+    fn may_take_now(&self, pull: &Pull, first: &Cached, context: &Context) -> bool {
+        self.may_take(pull, first) && !self.is_early_for(pull, first, context)
+    }
+
     /// With the order `subject`: whether a pull may get a lease of this queue.
     pub(super) fn may_take_subject(&self, pull: &Pull, subject: &str) -> bool {
         pull.wants(subject) && !self.bars.holds(subject, &pull.worker)
@@ -148,14 +153,21 @@ impl Consumer {
 
     /// Returns the turn and the subject of the first queue in a list of ready queues that the pull may take. The search begins at the turn
     /// `from`, and moves it past the other queues.
-    pub(super) fn first_for(&self, pull: &Pull, list: List, from: &mut u64) -> Option<(u64, Arc<str>)> {
+    pub(super) fn first_for(
+        &self,
+        pull: &Pull,
+        list: List,
+        from: &mut u64,
+        context: &Context,
+    ) -> Option<(u64, Arc<str>)> {
         let queues = self.queues.list(list);
-        if pull.filter.is_none() && self.bars.is_empty() {
+        let has_own_delay = self.has_own_delay(pull);
+        if pull.filter.is_none() && self.bars.is_empty() && !has_own_delay {
             return queues.first().cloned();
         }
         let found = queues.range((*from, Arc::default())..).find(|(turn, subject)| {
             *from = *turn;
-            if self.settings.order == Order::Subject {
+            if self.settings.order == Order::Subject && !has_own_delay {
                 return self.may_take_subject(pull, subject);
             }
             let first = self
@@ -163,7 +175,7 @@ impl Consumer {
                 .all()
                 .get(subject)
                 .and_then(|queue| queue.cached.front());
-            first.is_some_and(|first| self.may_take(pull, first))
+            first.is_some_and(|first| self.may_take_now(pull, first, context))
         });
         found.cloned()
     }
@@ -201,10 +213,14 @@ impl Consumer {
             Admission::Others { suspect } => suspect,
         };
         self.pass_matches_of_others(pull, budget, context);
-        let can_open = self.can_open(context) && self.ahead.first().is_some_and(|it| self.may_take(pull, it));
-        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts);
+        let can_open = self.can_open(context)
+            && self
+                .ahead
+                .first()
+                .is_some_and(|it| self.may_take_now(pull, it, context));
+        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts, context);
         let first_attempts_wait = can_open || first_attempt.is_some();
-        let retry = self.first_for(pull, List::Retry, &mut skipped.retries);
+        let retry = self.first_for(pull, List::Retry, &mut skipped.retries, context);
         let retry = retry.into_iter().chain(suspect).min();
         let retry = retry.filter(|_| self.is_within_retry_share() || !first_attempts_wait);
         let ready_longest = first_attempt.into_iter().chain(retry).min();

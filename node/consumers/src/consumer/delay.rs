@@ -6,10 +6,12 @@
 //! Only the node's reports of the time of the log make an operation due. No clock of the replicator does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftlog_time::UnixMicros;
 
 use super::Consumer;
+use super::pulls::Pull;
 use super::queue::{Cached, Queue, State};
 use super::queues::List;
 use crate::{AT_ONCE, Context};
@@ -17,12 +19,17 @@ use crate::{AT_ONCE, Context};
 impl Consumer {
     /// The operations whose time is at most this are due.
     pub(super) fn due_through(&self, context: &Context) -> UnixMicros {
-        if self.settings.delay.is_zero() {
-            return UnixMicros(u64::MAX);
-        }
-        let reported = context.log_clock.map_or(0, |clock| clock.reported.0);
-        let delay = u64::try_from(self.settings.delay.as_micros()).unwrap_or(u64::MAX);
-        UnixMicros(reported.saturating_sub(delay))
+        due_after(self.settings.delay, context)
+    }
+
+    /// Whether the worker of a pull has declared a longer delay than the consumer has, as after a restore or an administrator's update.
+    pub(super) fn has_own_delay(&self, pull: &Pull) -> bool {
+        pull.delay > self.settings.delay
+    }
+
+    /// Whether such a delay keeps an operation from this pull. Other workers may get it.
+    pub(super) fn is_early_for(&self, pull: &Pull, operation: &Cached, context: &Context) -> bool {
+        self.has_own_delay(pull) && operation.time() > due_after(pull.delay, context)
     }
 
     /// When an operation with this time is due. The time 0 means "unknown", and stays 0.
@@ -34,14 +41,15 @@ impl Consumer {
         }
     }
 
-    /// Asks for a poll if the node's latest report has made an operation due.
+    /// Asks for a poll if the node's latest report may have made an operation due.
     pub(crate) fn time_reported(&mut self, context: &Context) {
         let due_through = self.due_through(context);
         let has_due_match = self
             .ahead
             .first_scheduled()
             .is_some_and(|(_, time)| time <= due_through);
-        if has_due_match || self.queues.due(List::Scheduled, due_through.0).is_some() {
+        let has_due_queue = self.queues.due(List::Scheduled, due_through.0).is_some();
+        if has_due_match || has_due_queue || self.pulls.iter().any(|pull| self.has_own_delay(pull)) {
             self.deadline = AT_ONCE;
         }
     }
@@ -77,4 +85,14 @@ impl Consumer {
     pub(super) fn is_scheduled(&self, queue: &Queue, context: &Context) -> bool {
         !queue.is_leased() && !queue.has_failed() && queue.time > self.due_through(context)
     }
+}
+
+/// The operations whose time is at most the result have waited for this delay.
+fn due_after(delay: Duration, context: &Context) -> UnixMicros {
+    if delay.is_zero() {
+        return UnixMicros(u64::MAX);
+    }
+    let reported = context.log_clock.map_or(0, |clock| clock.reported.0);
+    let delay = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
+    UnixMicros(reported.saturating_sub(delay))
 }

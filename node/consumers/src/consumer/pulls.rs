@@ -40,6 +40,8 @@ pub(super) struct Pull {
     pub(super) number: u64,
     /// The filter of its worker, unless that covers the consumer's.
     pub(super) filter: Option<Arc<ConsumerFilter>>,
+    /// The delay in the request, or zero.
+    pub(super) delay: Duration,
     pub(super) leases_max: usize,
     /// Maximum number of operations in each lease.
     pub(super) operations_max: usize,
@@ -129,6 +131,7 @@ impl Consumer {
             worker,
             number: request.number,
             filter,
+            delay: Duration::from_millis(request.delay_milliseconds()),
             leases_max: leases.max(1),
             operations_max: operations.max(1),
             bytes_max: if bytes == 0 { ANSWER_BYTES_MAX } else { bytes },
@@ -222,6 +225,7 @@ impl Consumer {
     /// Whether only its filter decides what a pull may take, so that other pulls with that filter would fare no better.
     fn treats_like_others(&self, pull: &Pull) -> bool {
         self.bars.is_empty()
+            && !self.has_own_delay(pull)
             && self.queues.list(List::Suspect).is_empty()
             && self.queues.load_of(&pull.worker).suspects == 0
     }
@@ -235,7 +239,10 @@ impl Consumer {
                 .map(|(_, subject)| subject)
         };
         let is_suspect = |subject: &str| self.queues.all().get(subject).is_some_and(Queue::is_suspect);
-        let mut pulls = self.pulls.iter().filter(|pull| !self.is_restricted(&pull.worker));
+        let mut pulls = self
+            .pulls
+            .iter()
+            .filter(|pull| !self.is_restricted(&pull.worker) && !self.has_own_delay(pull));
         let awaited = pulls.find_map(|pull| {
             unread().find(|subject| self.may_take_subject(pull, subject) && !is_suspect(subject))
         });

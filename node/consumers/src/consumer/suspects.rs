@@ -48,7 +48,7 @@ impl Consumer {
             }
             return Admission::Others { suspect: None };
         }
-        let suspect = self.first_for(pull, List::Suspect, &mut 0);
+        let suspect = self.first_for(pull, List::Suspect, &mut 0, context);
         let Some(subject) = suspect.as_ref().map(|(_, subject)| Arc::clone(subject)) else {
             return Admission::Others { suspect };
         };

@@ -142,6 +142,18 @@ fn the_shorter_delay_of_a_worker_waits_for_the_old_workers_through_a_failover() 
 }
 
 #[test]
+fn a_pull_with_a_longer_delay_gets_nothing_early_and_holds_up_no_other() {
+    let mut rig = Rig::with("a b b c", defaults());
+    rig.be("patient", &[]).delay = delayed(1).delay_milliseconds;
+    let patient = rig.send(rig.pulling(9, 9, 60_000));
+    rig.be("prompt", &[]).delay = None;
+    rig.lease(1, "a:1");
+    assert!(rig.answers.is_empty());
+    rig.make_due(2, 1);
+    assert_eq!(shown(&leases_of(rig.answers.remove(&patient).unwrap())), "b:2");
+}
+
+#[test]
 fn a_delay_has_a_limit_and_needs_level_5() {
     let mut rig = Rig::new(Limits::default());
     assert_eq!(outcome(rig.declare(delayed(400 * 24 + 1))), "INVALID_REQUEST");

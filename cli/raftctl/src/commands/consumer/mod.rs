@@ -105,7 +105,9 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
             );
             let queues = client.redeliver(&name, subject, from).await?;
             let line = match queues {
-                0 => format!("Consumer {name} has {operations} still to deliver"),
+                0 => format!(
+                    "Consumer {name} has {operations} still to deliver; if their queue is parked, retry it"
+                ),
                 _ => format!("Consumer {name} delivers {operations} again"),
             };
             print_count(format, queues, line)

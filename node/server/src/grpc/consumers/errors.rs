@@ -81,6 +81,11 @@ pub(super) fn feature_unavailable(why: impl Display) -> Status {
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
+pub(super) fn below_level_5(feature: &str, why: &str) -> Status {
+    let message = format!("{feature} needs feature level 5, which the cluster does not have yet: {why}");
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+}
+
 pub(super) fn unknown_to_leader() -> Status {
     let message = "the leader or its replicator is too old for this call: upgrade all members";
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_proto::v1::{ConsumerFilter, ListConsumersRequest};
 use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
@@ -158,9 +158,16 @@ pub(super) fn elements(request: &Request) -> usize {
 pub(super) fn is_after_level_4(request: &Request) -> bool {
     matches!(
         request,
-        Request::Pause(_)
-            | Request::Resume(_)
-            | Request::Redeliver(_)
-            | Request::List(ListConsumersRequest { subject: Some(_) })
+        Request::Pause(_) | Request::Resume(_) | Request::Redeliver(_)
     )
+}
+
+/// The name of a feature in the request that must not reach version 0.3.0, which would go on delivering.
+pub(super) fn feature_of_level_5(request: &Request) -> Option<&'static str> {
+    match request {
+        Request::Declare(request) if request.settings.as_ref()?.delay_milliseconds() > 0 => Some("delay"),
+        Request::Pull(request) if request.delay_milliseconds() > 0 => Some("delay"),
+        Request::Pause(_) => Some("pause"),
+        _ => None,
+    }
 }

@@ -234,6 +234,11 @@ impl ConsumerRouter {
     }
 
     async fn pass_on(&self, request: Request, route: &Route, origin: &Origin) -> Result<Bytes, Status> {
+        if let Some(feature) = methods::feature_of_level_5(&request)
+            && let Some(why) = self.why_below(FeatureLevel::STORED_LEASES, route).await?
+        {
+            return Err(errors::below_level_5(feature, &why));
+        }
         match route {
             Route::ThisNode => self.lead(request, origin).await,
             Route::Leader(leader) => {
@@ -243,11 +248,16 @@ impl ConsumerRouter {
         }
     }
 
-    async fn check_level(&self, route: &Route) -> Result<(), Status> {
-        if self.node.core.published().feature_level >= Some(FeatureLevel::CONSUMERS) {
-            return Ok(());
+    /// `None` if the cluster has this level, or is about to.
+    async fn why_below(&self, level: FeatureLevel, route: &Route) -> Result<Option<String>, Status> {
+        if self.node.core.published().feature_level >= Some(level) {
+            return Ok(None);
         }
-        let why = Box::pin(self.node.why_below(FeatureLevel::CONSUMERS, route)).await?;
+        Box::pin(self.node.why_below(level, route)).await
+    }
+
+    async fn check_level(&self, route: &Route) -> Result<(), Status> {
+        let why = self.why_below(FeatureLevel::CONSUMERS, route).await?;
         why.map_or(Ok(()), |why| Err(errors::feature_unavailable(why)))
     }
 

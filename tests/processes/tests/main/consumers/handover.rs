@@ -154,6 +154,7 @@ async fn leases_survive_a_stop_only_once_level_5_is_raised() {
     for (line, body) in [
         ("PUT", limit.clone()),
         ("PUT", json!({"delay": "1h"})),
+        ("POST /pull?wait=0s", json!({"delay": "1h"})),
         ("POST /pause", Value::Null),
     ] {
         consumer.ask(line, body).await.problem(503, "FEATURE_UNAVAILABLE");
