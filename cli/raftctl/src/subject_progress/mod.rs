@@ -60,7 +60,7 @@ fn summary(queue: &SubjectProgress) -> String {
     let mut text = match queue.state() {
         SubjectState::Unspecified => return "The leader names no state that this version knows".to_owned(),
         SubjectState::Done => {
-            return "Nothing is left to do. Operations that were given up, or came before its start or its filter, count as done too".to_owned();
+            return "Nothing is left to do. Operations that were given up or erased, or came before its start or its filter, count as done too".to_owned();
         }
         _ if queue.out_of_range => format!("It has to go on at index {index}"),
         SubjectState::Leased => {

@@ -110,8 +110,8 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     IDEMPOTENCY_KEY_REUSED: _ErrorReason.ValueType  # 37
     """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
     NOT_APPLICABLE: _ErrorReason.ValueType  # 38
-    """The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
-    lost. Nothing was changed.
+    """The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
+    the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
     """
     NO_SUCH_CONSUMER: _ErrorReason.ValueType  # 39
     """No consumer has this name. Nothing was changed."""
@@ -213,8 +213,8 @@ CONDITION_TOO_OLD: ErrorReason.ValueType  # 36
 IDEMPOTENCY_KEY_REUSED: ErrorReason.ValueType  # 37
 """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
 NOT_APPLICABLE: ErrorReason.ValueType  # 38
-"""The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
-lost. Nothing was changed.
+"""The command does not apply: the operation is not parked or does not fail, execution has not stopped, history is not known to be lost,
+the cluster cannot erase, or a consumer has no room for another queue. Nothing was changed.
 """
 NO_SUCH_CONSUMER: ErrorReason.ValueType  # 39
 """No consumer has this name. Nothing was changed."""
