@@ -221,7 +221,8 @@ step_throughput() {
   mkdir -p "$baseline"
   for name in raft-node raft-replicator; do xz --decompress --stdout "$optimized/$release/bin/$name.xz" >"$baseline/$name"; done
   chmod +x "$baseline"/*
-  cargo run --profile dist -p benchmark --features harness -- \
+  # With the profile of the step shipped, whose libraries are compiled already.
+  CARGO_PROFILE_DIST_STRIP=symbols cargo run --profile dist -p benchmark --features harness -- \
     speed --cases sdk --executor none --rounds 5 --duration 3s --programs target/dist --baseline "$baseline" --min-ratio 0.8
 }
 
