@@ -11,8 +11,8 @@ spec:
     # Set this from the start: operations that were dropped before do not come back.
     retention: {all: true}
   storage:
-    # Each volume holds every operation twice, for the node and for the replicator. Full volumes refuse submissions, so choose a storage
-    # class with allowVolumeExpansion.
+    # Each volume holds one compressed copy of the history: see docs/operating/disks.md. Full volumes refuse submissions, so choose a
+    # storage class with allowVolumeExpansion, and set maxSize to let them grow by themselves.
     size: 10Gi
   # Operations record the ServiceAccount of their submitter.
   tls: {clients: Require}
