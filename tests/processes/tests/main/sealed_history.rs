@@ -61,16 +61,20 @@ async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
 }
 
 pub(crate) fn chunks(cluster: &mut Cluster, node: u32) -> Vec<PathBuf> {
+    replicator_files(cluster, node, "chunk-")
+}
+
+fn replicator_files(cluster: &mut Cluster, node: u32, prefix: &str) -> Vec<PathBuf> {
     let files = volume::files(cluster.replicator(node).directory()).into_keys();
     files
         .filter(|file| {
             file.file_name()
-                .is_some_and(|name| name.to_string_lossy().starts_with("chunk-"))
+                .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
         })
         .collect()
 }
 
-/// Waits until neither process has its first segments.
+/// Waits until neither process has its first segments, and the replicator has compressed all but its newest.
 async fn wait_until_moved(cluster: &mut Cluster, node: u32) {
     for directory in [
         cluster.node(node).directory().to_owned(),
@@ -84,6 +88,14 @@ async fn wait_until_moved(cluster: &mut Cluster, node: u32) {
         })
         .await;
     }
+    eventually("the old segments to be compressed", async || {
+        let segments = replicator_files(cluster, node, "log-0");
+        // These are the current segment, the one before it, and a preallocated one.
+        (segments.len() <= 3)
+            .then_some(())
+            .ok_or_else(|| format!("{segments:?}"))
+    })
+    .await;
 }
 
 async fn start_released(cluster: &mut Cluster, released: &Released) {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use processes::certificates::Certificates;
 use processes::cluster::Cluster;
 use processes::released::{Released, Version};
+use processes::wait::eventually;
 use serde_json::json;
 
 use super::{
@@ -14,6 +15,16 @@ use super::{
 use crate::http_api::client::Http;
 
 const ERASE: &str = "POST /v1/erasures";
+
+/// A leader answers `NO_REPLICATOR` until its replicator has stored the promise to keep the history. `raftctl` retries then, and `Http` does not.
+async fn wait_until_history_is_kept(cluster: &Cluster, leader: u32) {
+    eventually("the promise of the replicator", async || {
+        let status = cluster.status(leader).await.map_err(|why| why.to_string())?;
+        let kept = status.history.and_then(|history| history.kept);
+        kept.ok_or_else(|| "there is none".to_owned())
+    })
+    .await;
+}
 
 #[test_support::test]
 async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
@@ -41,6 +52,7 @@ async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
 async fn bad_selections_erase_nothing() {
     let cluster = Cluster::start(erasable(1)).await;
     append_secret(&cluster).await;
+    wait_until_history_is_kept(&cluster, 1).await;
     let before = history(&cluster, 1).await;
     let http = Http::at(cluster.address(1));
     for body in [
@@ -184,6 +196,7 @@ rules:
     }
     assert_eq!(history(&cluster, leader).await, before);
 
+    wait_until_history_is_kept(&cluster, leader).await;
     let http = Http::at(cluster.address(follower)).with_tls(&officer);
     assert_eq!(http.ask(ERASE, &[], body).await.json(200)["index"], 2);
     assert_eq!(http.get("/v1/erasures/2").await.json(200)["done"], false);
