@@ -202,6 +202,16 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
         )));
     }
     let answer = client.raise_feature_level().await?;
+    // An old leader takes its own highest level for the goal, and so reports success.
+    let has_newer_member = members
+        .iter()
+        .any(|member| member.feature_level_max > answer.level);
+    if answer.level == answer.previous_level && has_newer_member {
+        return Err(Failure::refused(format!(
+            "cannot raise the feature level: the leader supports only level {}; upgrade all nodes and replicators first",
+            answer.level
+        )));
+    }
     let raised = Raised {
         previous_level: answer.previous_level,
         feature_level: answer.level,

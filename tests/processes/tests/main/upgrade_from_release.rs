@@ -170,6 +170,22 @@ async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     cluster.wait_until_ready().await;
 }
 
+#[test_support::test]
+async fn raise_is_refused_while_the_leader_has_version_0_3() {
+    let release = Released::unpack(Version::V0_3);
+    // The leader has to stay unless it is stopped.
+    let options = Options::with_timings("2s..3s", "100ms").of(3);
+    let mut cluster = release.start_upgraded(options).await;
+    cluster.node(1).terminate().await;
+    cluster.node(1).install_from(&release.path("raft-node"));
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    cluster.make_leader(1).await;
+
+    let refused = cluster.raftctl(&["feature-level", "raise"]).await;
+    refused.expect(3, &["the leader supports only level 4"]);
+}
+
 /// The only snapshot in the archive is from before the raise, and no operation needs level 5.
 #[test_support::test]
 async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
