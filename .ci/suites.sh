@@ -61,15 +61,15 @@ parts=(
   'docs                                                5'
   'instructions                                       12'
   'optimized:released                                  3'
-  'optimized:processes                                12'
+  'optimized:processes                                20'
   'throughput                                          8'
-  'packages                                            8'
+  'packages                                           40'
   'release                                            75'
 )
 
 # Steps that only parts need, and their minutes. A run spends them once, before the first such part.
 # shellcheck disable=SC2034
-declare -A minutes_of_step=([more_images]=4 [simulator]=8 [fuzz_targets]=12 [shipped]=28 [release_tools]=3)
+declare -A minutes_of_step=([more_images]=4 [simulator]=8 [fuzz_targets]=12 [shipped]=45 [release_tools]=3)
 
 # Prints the parts of a suite, or the part of this name.
 parts_of() { # NAME
