@@ -171,7 +171,9 @@ impl ClusterMember {
     /// Notes whether the member has its whole history, and logs the beginning of a copy.
     pub(super) fn observe_history(&mut self, store: &Store, outputs: &mut Vec<Output>) {
         let state = self.judge_history(store);
+        // The range is empty if an empty replicator only skips to the start of the history, as after an accepted loss.
         if let HistoryState::Copying { reached, target, .. } = state
+            && reached < target
             && !matches!(self.history, HistoryState::Copying { .. })
         {
             outputs.push(self.notice(format!(

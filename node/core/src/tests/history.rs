@@ -10,6 +10,7 @@ use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::UnixMicros;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
+use replicate_log::KeptHistory;
 
 use super::node::{
     TestNode, config, corrupt_end_of_log, empty_disk, executed_through, proposal, waiting_config,
@@ -17,8 +18,8 @@ use super::node::{
 use super::pair::raft;
 use super::pod::{Pod, TestReplicator};
 use crate::{
-    Bounds, Change, FromReplicator, Input, MembershipChange, NodeConfig, OfflineMember, Progress, Refusal,
-    Request, Role, SnapshotPolicy,
+    Bounds, Change, FromReplicator, HistoryState, Input, MembershipChange, NodeConfig, OfflineMember,
+    Progress, Refusal, Request, Role, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
@@ -508,4 +509,41 @@ fn start_skips_the_history_and_checks_it_later() {
         why.contains(&format!("{log} is corrupt at offset")) && why.contains("to replace this member"),
         "{why}"
     );
+}
+
+/// An empty replicator has to skip to the start of the history, even if the node's log still has all operations from there on.
+#[test]
+fn copy_is_logged_only_if_it_has_operations() {
+    for is_compacted in [false, true] {
+        let mut pod = pod(1, Keeps::Recent);
+        pod.submit_many(35);
+        let mut pod = restart(pod, Keeps::All);
+        let start = pod.status().kept.first_index - 1;
+        pod.submit_many(65);
+        let kept = KeptHistory {
+            kept_through: if is_compacted { OperationIndex(100) } else { start },
+            ..KeptHistory::default()
+        };
+        pod.send(FromReplicator::Progress(Progress {
+            history: Some(kept),
+            ..executed_through(100, None)
+        }));
+        pod.node.run(STEP);
+
+        pod.replicator = replicator(Keeps::All);
+        pod.connect();
+        pod.node.run(Duration::from_secs(10));
+
+        let state = pod.status().kept.history;
+        let HistoryState::Copying { reached, target, .. } = state else {
+            panic!("the history is {state:?}");
+        };
+        assert_eq!(reached, start);
+        assert_eq!(target > start, is_compacted);
+        let notices = &pod.node.notices;
+        let copies = notices
+            .iter()
+            .filter(|line| line.contains("copies the operations"));
+        assert_eq!(copies.count(), usize::from(is_compacted), "{notices:?}");
+    }
 }
