@@ -537,17 +537,43 @@ impl Cluster {
     /// # Panics
     /// When it takes too long.
     pub async fn wait_until_executed(&self, index: u64) {
-        eventually("all replicators to execute all operations", async || {
+        let what = format!("the execution of operation {index}");
+        self.wait_for_all(&what, |status| api::executed_index(status) >= index)
+            .await;
+    }
+
+    /// Waits until the status of a node meets a condition, and returns that status.
+    ///
+    /// # Panics
+    /// When it takes too long, with `what` and the last status.
+    pub async fn wait_for(&self, node: u32, what: &str, holds: impl Fn(&NodeStatus) -> bool) -> NodeStatus {
+        eventually(what, async || self.status_if(node, &holds).await).await
+    }
+
+    /// Like [`Self::wait_for`], until all nodes meet the condition in one round of calls.
+    pub async fn wait_for_all(&self, what: &str, holds: impl Fn(&NodeStatus) -> bool) {
+        eventually(what, async || {
             for node in self.numbers() {
-                let status = self.status(node).await.map_err(|error| error.to_string())?;
-                let executed = api::executed_index(&status);
-                if executed < index {
-                    return Err(format!("replicator {node} executed {executed} of {index}"));
-                }
+                self.status_if(node, &holds).await?;
             }
             Ok(())
         })
         .await;
+    }
+
+    /// Waits until a node has this feature level.
+    pub async fn wait_for_level(&self, node: u32, level: u32) {
+        let what = format!("feature level {level}");
+        self.wait_for(node, &what, |status| status.feature_level == level)
+            .await;
+    }
+
+    async fn status_if(&self, node: u32, holds: impl Fn(&NodeStatus) -> bool) -> Result<NodeStatus, String> {
+        match self.status(node).await {
+            Ok(status) if holds(&status) => Ok(status),
+            Ok(status) => Err(format!("node {node}: {status:?}")),
+            Err(error) => Err(format!("node {node}: {error}")),
+        }
     }
 
     /// `/readyz` of a node.

@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 use test_support::requirements;
 
 use crate::cluster::{Cluster, Options};
-use crate::wait::eventually;
 
 /// The directory that has each binary as `COMMIT/bin/NAME.xz`.
 const RELEASED: &str = "RAFT_TEST_RELEASED";
@@ -68,14 +67,11 @@ impl Released {
         }
         cluster.start_all();
         for node in cluster.numbers() {
-            eventually("the feature level of the release", async || {
-                let status = cluster.status(node).await.map_err(|why| format!("{why:?}"))?;
-                let level = status.feature_level;
-                (level == status.feature_level_max)
-                    .then_some(())
-                    .ok_or(format!("level {level}"))
-            })
-            .await;
+            cluster
+                .wait_for(node, "the feature level of the release", |status| {
+                    status.feature_level == status.feature_level_max
+                })
+                .await;
         }
         upgrade_at_once(&mut cluster).await;
         cluster

@@ -2,7 +2,6 @@
 
 use processes::api;
 use processes::cluster::{Cluster, Options};
-use processes::wait::eventually;
 use raftlog_client::{Append, Error, NewOperation, Options as ClientOptions, Selection, Submission};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
@@ -30,17 +29,11 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
     }
     for committed in [CALLERS * 10, CALLERS * 30] {
         let leader = cluster.leader().await;
-        eventually("operations to be committed", async || {
-            let status = cluster
-                .status(leader)
-                .await
-                .map_err(|status| status.to_string())?;
-            let so_far = status.commit_index;
-            (so_far >= committed)
-                .then_some(())
-                .ok_or_else(|| format!("{so_far} of {committed}"))
-        })
-        .await;
+        cluster
+            .wait_for(leader, "operations to be committed", |status| {
+                status.commit_index >= committed
+            })
+            .await;
         cluster.node(leader).kill().await;
         cluster.leader_among(&cluster.others(&[leader])).await;
         cluster.node(leader).start();

@@ -267,11 +267,9 @@ async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
     let cluster = situations::on_volume(&volume, 1).await;
     let frozen = volume.freeze();
     tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
-    eventually("the operation to be appended", async || {
-        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-        (status.last_index == 1).then_some(()).ok_or(status.reason)
-    })
-    .await;
+    cluster
+        .wait_for(1, "the operation to be appended", |status| status.last_index == 1)
+        .await;
     says(
         &explained(&cluster, &["1"], &["disk-stalled"]).await,
         &["appended, and not committed: 0 of 1"],

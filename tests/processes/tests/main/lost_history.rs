@@ -31,12 +31,11 @@ async fn moved() -> Cluster {
 }
 
 async fn wait_for(cluster: &Cluster, node: u32, state: HistoryState) {
-    eventually(state.as_str_name(), async || {
-        let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-        let is_reached = status.history.is_some_and(|history| history.state() == state);
-        is_reached.then_some(()).ok_or_else(|| format!("{status:?}"))
-    })
-    .await;
+    cluster
+        .wait_for(node, state.as_str_name(), |status| {
+            status.history.is_some_and(|history| history.state() == state)
+        })
+        .await;
 }
 
 #[test_support::test]

@@ -304,13 +304,11 @@ async fn an_interrupted_submission_says_how_to_continue() {
     let input = format!("/proc/self/fd/{}", reader.as_raw_fd());
     let mut submit = cluster.start_raftctl_reading("submit", &["submit", "--stdin"], Path::new(&input));
     writer.write_all(b"one\n\nthree\nfour").expect("it is read");
-    eventually("two operations to be committed", async || {
-        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-        (status.commit_index == 2)
-            .then_some(())
-            .ok_or_else(|| status.commit_index.to_string())
-    })
-    .await;
+    cluster
+        .wait_for(1, "two operations to be committed", |status| {
+            status.commit_index == 2
+        })
+        .await;
     submit.signal(Signal::INT);
     assert_eq!(submit.wait().await.code(), Some(130));
     let told = submit.stderr().join("\n");
@@ -327,13 +325,11 @@ async fn an_interrupted_submission_waits_for_its_answers() {
     let input = format!("/proc/self/fd/{}", reader.as_raw_fd());
     let mut submit = cluster.start_raftctl_reading("submit", &["submit", "--stdin"], Path::new(&input));
     writer.write_all(b"one\n").expect("it is read");
-    eventually("an operation to be committed", async || {
-        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-        (status.commit_index == 1)
-            .then_some(())
-            .ok_or_else(|| status.commit_index.to_string())
-    })
-    .await;
+    cluster
+        .wait_for(1, "an operation to be committed", |status| {
+            status.commit_index == 1
+        })
+        .await;
     cluster.node(1).process().signal(Signal::STOP);
     writer.write_all(b"two\n").expect("it is read");
     drop(writer);

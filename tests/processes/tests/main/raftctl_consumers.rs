@@ -382,11 +382,7 @@ async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
         .replicator(1)
         .install_from(&release.path("raft-replicator"));
     cluster.start_all();
-    eventually("the level of consumers", async || {
-        let level = cluster.status(1).await.map_or(0, |status| status.feature_level);
-        (level == 4).then_some(()).ok_or(format!("level {level}"))
-    })
-    .await;
+    cluster.wait_for_level(1, 4).await;
     let add = "consumer add c --start first --lease-timeout 1h --attempt-timeout 1m";
     raftctl(&cluster, add)
         .await

@@ -4,7 +4,6 @@ use processes::binaries;
 use processes::cluster::{Cluster, Options};
 use processes::process::{self, Finished, Process};
 use processes::seed;
-use processes::wait::eventually;
 use raftlog_proto::v1::Role;
 use rand::RngExt as _;
 use std::fs;
@@ -181,14 +180,11 @@ async fn a_killed_recover_can_be_repeated() {
         }
         let alone = is_recovered || round % 2 == 0;
         cluster.node(1).start();
-        let status = eventually("the status of the node", async || {
-            let status = cluster.status(1).await.map_err(|error| error.to_string())?;
-            if alone && status.role() != Role::Leader {
-                return Err(format!("{:?}", status.role()));
-            }
-            Ok(status)
-        })
-        .await;
+        let status = cluster
+            .wait_for(1, "the status of the node", |status| {
+                !alone || status.role() == Role::Leader
+            })
+            .await;
         assert_eq!(status.last_index, 20, "round {round}");
         assert_eq!(status.cluster_id == before, !alone, "round {round}");
         cluster.node(1).kill().await;

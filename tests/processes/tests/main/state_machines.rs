@@ -104,17 +104,12 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
         put.expect("it is committed");
     }
     stores.wait_until_all_answer("count", "350").await;
-    eventually("node 1 to drop its first operations", async || {
-        let status = stores
-            .cluster
-            .status(1)
-            .await
-            .map_err(|error| error.to_string())?;
-        (status.first_index > 1)
-            .then_some(())
-            .ok_or(format!("{}", status.first_index))
-    })
-    .await;
+    stores
+        .cluster
+        .wait_for(1, "node 1 to drop its first operations", |status| {
+            status.first_index > 1
+        })
+        .await;
     // The store alone, then the store with its replicator.
     for with_replicator in [false, true] {
         stores.store(1).kill().await;

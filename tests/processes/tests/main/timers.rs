@@ -44,15 +44,9 @@ impl Members {
         cluster.start_all();
         cluster.wait_until_ready().await;
         for node in NODES {
-            eventually("feature level 4", async || {
-                let level = cluster
-                    .status(node)
-                    .await
-                    .map_err(|it| it.to_string())?
-                    .feature_level;
-                (level >= 4).then_some(()).ok_or(format!("level {level}"))
-            })
-            .await;
+            cluster
+                .wait_for(node, "feature level 4", |status| status.feature_level >= 4)
+                .await;
         }
         let client = cluster.client(ClientOptions::default());
         let session = client.session("timers", 1).unwrap();

@@ -1,7 +1,6 @@
 //! Two versions in one cluster: `raft-node`, and `raft-node-later`, which supports one feature level more.
 
 use processes::cluster::{Cluster, Options};
-use processes::wait::eventually;
 
 const EARLIER: &str = "raft-node";
 const LATER: &str = "raft-node-later";
@@ -32,7 +31,9 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
         );
     }
     install(&mut cluster, last, LATER).await;
-    wait_for_level(&cluster, 6).await;
+    for node in 1..=3 {
+        cluster.wait_for_level(node, 6).await;
+    }
     load.wait_for_acknowledgements(100).await;
     let line = "raises the cluster's feature level from 5 to 6, as every member supports it";
     let mut told = 0;
@@ -59,7 +60,9 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     cluster.kill_all().await;
     cluster.start_all();
     cluster.wait_until_nodes_are_ready(&[1, 2, 3]).await;
-    wait_for_level(&cluster, 6).await;
+    for node in 1..=3 {
+        cluster.wait_for_level(node, 6).await;
+    }
     let logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
 }
@@ -125,16 +128,4 @@ async fn levels(cluster: &Cluster) -> Vec<u32> {
         );
     }
     levels
-}
-
-async fn wait_for_level(cluster: &Cluster, level: u32) {
-    eventually("the level to be raised everywhere", async || {
-        let levels = levels(cluster).await;
-        if levels == [level; 3] {
-            Ok(())
-        } else {
-            Err(format!("{levels:?}"))
-        }
-    })
-    .await;
 }

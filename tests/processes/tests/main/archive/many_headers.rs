@@ -3,7 +3,6 @@
 use processes::cluster::{Cluster, Options};
 use processes::process;
 use processes::released::{Released, Version};
-use processes::wait::eventually;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use serde_json::{Map, Value, json};
 
@@ -27,14 +26,6 @@ async fn append(http: &Http, operations: usize, header_count: usize) -> Answer {
         .await
 }
 
-async fn wait_for_level(cluster: &Cluster, expected: u32) {
-    eventually("the feature level", async || {
-        let level = cluster.status(1).await.map_or(0, |status| status.feature_level);
-        (level == expected).then_some(()).ok_or(format!("level {level}"))
-    })
-    .await;
-}
-
 #[test_support::test]
 async fn largest_submission_is_stored_leased_archived_and_restored() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
@@ -53,7 +44,7 @@ async fn largest_submission_is_stored_leased_archived_and_restored() {
     restore(&mut cluster, "1024").await;
     cluster.wait_until_ready().await;
     assert_eq!(http.get("/v1/operations").await.lines(), original);
-    wait_for_level(&cluster, 5).await;
+    cluster.wait_for_level(1, 5).await;
 }
 
 /// Only the submission with many headers is refused, also if it shares its request with another.
@@ -86,7 +77,7 @@ async fn many_headers_wait_for_level_5_and_stop_a_released_archiver_without_dama
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
     cluster.node(1).install_from(&release.path("raft-node"));
     cluster.start_all();
-    wait_for_level(&cluster, 4).await;
+    cluster.wait_for_level(1, 4).await;
     cluster.kill_all().await;
     cluster.node(1).install("raft-node");
     cluster.start_all();

@@ -161,16 +161,11 @@ async fn two_bad_subjects_of_a_thousand_are_parked_and_survive_kills_and_replace
 
     // New members then get the first parked operations from a snapshot only.
     cluster.wait_until_ready().await;
-    eventually("snapshots after the parked operations", async || {
-        for node in cluster.numbers() {
-            let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-            if status.snapshot_index < bad[3] {
-                return Err(format!("node {node} has one up to {}", status.snapshot_index));
-            }
-        }
-        Ok(())
-    })
-    .await;
+    cluster
+        .wait_for_all("snapshots after the parked operations", |status| {
+            status.snapshot_index >= bad[3]
+        })
+        .await;
     for node in cluster.numbers() {
         replace(&mut cluster, node).await;
     }

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use processes::certificates::Certificates;
 use processes::cluster::Cluster;
 use processes::released::{Released, Version};
-use processes::wait::eventually;
 use serde_json::json;
 
 use super::{
@@ -18,12 +17,11 @@ const ERASE: &str = "POST /v1/erasures";
 
 /// A leader answers `NO_REPLICATOR` until its replicator has stored the promise to keep the history. `raftctl` retries then, and `Http` does not.
 async fn wait_until_history_is_kept(cluster: &Cluster, leader: u32) {
-    eventually("the promise of the replicator", async || {
-        let status = cluster.status(leader).await.map_err(|why| why.to_string())?;
-        let kept = status.history.and_then(|history| history.kept);
-        kept.ok_or_else(|| "there is none".to_owned())
-    })
-    .await;
+    cluster
+        .wait_for(leader, "the promise of the replicator", |status| {
+            status.history.is_some_and(|history| history.kept.is_some())
+        })
+        .await;
 }
 
 #[test_support::test]

@@ -13,22 +13,24 @@ use std::time::{Duration, SystemTime};
 use test_support::requirements;
 use tokio::net::TcpListener;
 
-use super::{start, wait_for_all};
+use super::start;
 
 #[test_support::test]
 async fn expired_renewal_is_reported_and_not_used() {
     let (cluster, certificates, _directory) = start("{peers: require, clients: allow}").await;
     let before = cluster.status(1).await.expect("a status").certificate_expires;
     certificates.issue_for_members_at(SystemTime::now() - VALIDITY - Duration::from_hours(24));
-    wait_for_all(&cluster, "the refusal", |status| {
-        status.security_problem.contains("peer.crt has expired") && status.certificate_expires == before
-    })
-    .await;
+    cluster
+        .wait_for_all("the refusal", |status| {
+            status.security_problem.contains("peer.crt has expired") && status.certificate_expires == before
+        })
+        .await;
     certificates.issue_for_members();
-    wait_for_all(&cluster, "the renewal", |status| {
-        status.security_problem.is_empty() && status.certificate_expires > before
-    })
-    .await;
+    cluster
+        .wait_for_all("the renewal", |status| {
+            status.security_problem.is_empty() && status.certificate_expires > before
+        })
+        .await;
 }
 
 #[test_support::test]
@@ -41,7 +43,9 @@ async fn files_of_openssl_and_windows_are_read_or_refused_with_the_cause() {
     fs::write(path("access.yaml"), rules).expect("the rules");
     certificates.write("token", "\u{feff}secret\r\n");
     certificates.write("version-1.crt", VERSION_1);
-    wait_for_all(&cluster, "rules in UTF-16", |status| status.tls_peers == "prefer").await;
+    cluster
+        .wait_for_all("rules in UTF-16", |status| status.tls_peers == "prefer")
+        .await;
     let ca = path("peer-ca.crt");
     let certificate = path("peer.crt");
     let key = path("peer.key");

@@ -25,7 +25,7 @@ use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::{
-    NodeStatus, OpenSessionRequest, SubmitClientRequestRequest, TakeSnapshotRequest, TimeoutNowRequest,
+    OpenSessionRequest, SubmitClientRequestRequest, TakeSnapshotRequest, TimeoutNowRequest,
     TransferLeadershipRequest, WatchRequest,
 };
 use raftlog_proto::{error::reason_of, reason};
@@ -92,22 +92,6 @@ fn is_refused(answer: &Result<u64, Status>, code: Code, words: &str) {
         reason::UNAUTHENTICATED
     };
     assert_eq!(reason_of(status).as_deref(), Some(expected), "{status:?}");
-}
-
-async fn wait_for_all(cluster: &Cluster, what: &str, holds: impl Fn(&NodeStatus) -> bool) {
-    eventually(what, async || {
-        for node in cluster.numbers() {
-            let status = cluster.status(node).await.map_err(|status| status.to_string())?;
-            if !holds(&status) {
-                return Err(format!(
-                    "node {node}: {} {}",
-                    status.tls_peers, status.security_problem
-                ));
-            }
-        }
-        Ok(())
-    })
-    .await;
 }
 
 #[test_support::test]
@@ -352,27 +336,32 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
     load.wait_for_acknowledgements(100).await;
     for mode in ["allow", "prefer", "require"] {
         certificates.write("access.yaml", &format!("peers: {mode}"));
-        wait_for_all(&cluster, mode, |status| status.tls_peers == mode).await;
+        cluster
+            .wait_for_all(mode, |status| status.tls_peers == mode)
+            .await;
         load.wait_for_acknowledgements(100).await;
     }
     certificates.replace_authority();
-    wait_for_all(&cluster, "trust in both CAs", |status| {
-        status.trusted_authorities.len() == 2
-    })
-    .await;
+    cluster
+        .wait_for_all("trust in both CAs", |status| {
+            status.trusted_authorities.len() == 2
+        })
+        .await;
     let before = cluster.status(1).await.expect("a status").certificate_expires;
     // A mistake in the access file does not keep certificates from being replaced.
     certificates.write("access.yaml", "peers: sometimes");
     certificates.issue_for_members();
-    wait_for_all(&cluster, "certificates of the new CA", |status| {
-        status.certificate_expires > before && status.security_problem.contains("sometimes")
-    })
-    .await;
+    cluster
+        .wait_for_all("certificates of the new CA", |status| {
+            status.certificate_expires > before && status.security_problem.contains("sometimes")
+        })
+        .await;
     certificates.write("access.yaml", "peers: require");
-    wait_for_all(&cluster, "valid access rules", |status| {
-        status.security_problem.is_empty() && status.tls_peers == "require"
-    })
-    .await;
+    cluster
+        .wait_for_all("valid access rules", |status| {
+            status.security_problem.is_empty() && status.tls_peers == "require"
+        })
+        .await;
     // All connections are made with the new certificates.
     for node in cluster.numbers() {
         cluster.node(node).kill().await;
@@ -382,10 +371,11 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
     let leader = cluster.leader().await;
     let before = connects(&cluster, leader).await;
     certificates.trust_only_the_new();
-    wait_for_all(&cluster, "trust in the new CA", |status| {
-        status.trusted_authorities.len() == 1
-    })
-    .await;
+    cluster
+        .wait_for_all("trust in the new CA", |status| {
+            status.trusted_authorities.len() == 1
+        })
+        .await;
     // A connection may lead to a server with a certificate of the former CA.
     eventually("new connections to members", async || {
         match connects(&cluster, leader).await {

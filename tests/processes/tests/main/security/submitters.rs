@@ -15,7 +15,7 @@ use raftlog_tls::Client;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
-use super::{channel, is_refused, start, submit, wait_for_all};
+use super::{channel, is_refused, start, submit};
 
 /// Always with the same key and content.
 fn keyed() -> Request<AppendRequest> {
@@ -107,10 +107,11 @@ async fn operations_record_their_client_also_through_a_follower() {
 
     // Without TLS between members, the leader cannot trust a follower with an identity. Append does not lose it.
     certificates.write("access.yaml", "{peers: allow, clients: allow}");
-    wait_for_all(&cluster, "plaintext between members", |status| {
-        status.tls_peers == "allow" && status.ready
-    })
-    .await;
+    cluster
+        .wait_for_all("plaintext between members", |status| {
+            status.tls_peers == "allow" && status.ready
+        })
+        .await;
     let leader = cluster.leader().await;
     let refused = append(cluster.address(cluster.others(&[leader])[0]), &shop, keyed())
         .await
