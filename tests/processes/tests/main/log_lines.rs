@@ -3,6 +3,7 @@
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
 use processes::process::Process;
+use processes::wait::eventually;
 use std::time::{Duration, Instant};
 
 /// The original test case of this system: start, wait for a leader, submit an operation through a follower, and follow
@@ -80,15 +81,20 @@ async fn candidate_and_voters_print_the_election() {
         let line = format!("Node {leader} sends RPC RequestVote to Node {other}");
         cluster.node(leader).process().wait_for_line(&line).await;
     }
-    let mut asked = 0;
-    for &other in &others {
-        let line = format!("Node {other} runs RPC RequestVote called by Node {leader}");
-        asked += usize::from(cluster.node(other).process().stdout().contains(&line));
-    }
-    assert!(
-        asked >= 2,
-        "a leader needs two more votes of five, and {asked} nodes were asked"
-    );
+    eventually(
+        "the lines of the two voters that a leader of five needs",
+        async || {
+            let mut asked = 0;
+            for &other in &others {
+                let line = format!("Node {other} runs RPC RequestVote called by Node {leader}");
+                asked += usize::from(cluster.node(other).process().stdout().contains(&line));
+            }
+            (asked >= 2)
+                .then_some(())
+                .ok_or(format!("{asked} nodes were asked"))
+        },
+    )
+    .await;
 }
 
 /// Heartbeat lines are printed once per interval for every follower. Batches under load print no lines.

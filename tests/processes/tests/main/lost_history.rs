@@ -5,18 +5,22 @@ use processes::http;
 use processes::wait::eventually;
 use raftlog_proto::v1::HistoryState;
 
-/// Three members whose nodes have given up their first operations.
+/// Three members whose nodes have given up their first operations. A short stall on a busy host does not make one count as silent.
 async fn moved() -> Cluster {
     let flags = ["--retain-all", "--snapshot-every-operations=10"];
-    let mut options = Options::quick().of(3).with_node_flags(&flags);
+    let mut options = Options::with_timings("2s..3s", "100ms")
+        .of(3)
+        .with_node_flags(&flags);
     options.replicator_flags.push("--retain-all".to_owned());
     let cluster = Cluster::start(options).await;
     eventually("all nodes to compact their logs", async || {
         for _ in 0..10 {
-            cluster
+            let answer = cluster
                 .submit(1, "event")
                 .await
                 .map_err(|error| error.to_string())?;
+            // A follower that fell behind the leader's log would need a copy already.
+            cluster.wait_until_executed(answer.index).await;
         }
         for node in 1..=3 {
             let history = cluster.status(node).await.expect("it runs").history;
@@ -27,6 +31,9 @@ async fn moved() -> Cluster {
         Ok(())
     })
     .await;
+    for node in 1..=3 {
+        wait_for(&cluster, node, HistoryState::InReplicator).await;
+    }
     cluster
 }
 
@@ -84,6 +91,7 @@ async fn a_cluster_without_its_history_goes_on_once_the_loss_is_accepted() {
         wait_for(&cluster, node, HistoryState::CopyStalled).await;
         cluster.wait_until_unready(node, &["lacks the history"]).await;
     }
+    cluster.leader_among(&[1, 2]).await;
     let ways_out = ["raftctl archive restore", "raftctl history accept-loss"];
     cluster.raftctl(&["status"]).await.expect(0, &ways_out);
     cluster
@@ -114,13 +122,16 @@ async fn a_cluster_without_its_history_goes_on_once_the_loss_is_accepted() {
         let first = cluster.status(node).await.expect("it runs").first_index;
         assert!(first > 1);
         cluster.raftctl(&["get", &first.to_string()]).await.expect(0, &[]);
-        let lines = cluster.node(node).process().stdout();
-        let count = |part| lines.iter().filter(|line| line.contains(part)).count();
-        assert!(count("Audit: AcceptHistoryLoss") > 0);
-        assert_eq!(
-            count("copies the operations after"),
-            1,
-            "a stalled copy is logged once"
-        );
+        let process = cluster.node(node).process();
+        process
+            .wait_for_line_after(0, "the audit line", |line| {
+                line.contains("Audit: AcceptHistoryLoss")
+            })
+            .await;
+        let lines = process.stdout();
+        let copies = lines
+            .iter()
+            .filter(|line| line.contains("copies the operations after"));
+        assert_eq!(copies.count(), 1, "a stalled copy is logged once");
     }
 }

@@ -52,13 +52,10 @@ impl Store {
         copy(&earlier, self.cluster.node(1).directory());
     }
 
-    async fn commit(&mut self, operation: &'static str) -> Vec<Logged> {
+    async fn commit(&mut self, operation: &str) -> Vec<Logged> {
         self.cluster.start_all();
         self.cluster.wait_until_ready().await;
-        self.cluster
-            .submit(1, operation)
-            .await
-            .expect("there is a leader");
+        self.cluster.raftctl(&["submit", operation]).await.expect(0, &[]);
         stop(&mut self.cluster).await
     }
 
@@ -131,8 +128,10 @@ async fn replicators_that_are_ahead_keep_the_shared_history() {
         assert_eq!(cluster.replicator(node).process().wait().await.code(), Some(1));
         cluster.replicator(node).start();
         cluster.wait_until_nodes_are_ready(&[node]).await;
-        let lines = cluster.replicator(node).process().stdout();
-        assert!(lines.iter().any(|line| line.contains(&kept)), "{lines:?}");
+        let process = cluster.replicator(node).process();
+        process
+            .wait_for_line_after(0, &kept, |line| line.contains(&kept))
+            .await;
     }
     store.assert_history(&[1, 2, 3]).await;
     let next = store.cluster.submit(1, "next").await.expect("it leads");

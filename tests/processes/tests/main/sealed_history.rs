@@ -134,7 +134,14 @@ async fn migrate(version: Version, members: u32) {
     assert!(chunks(&mut cluster, 1).is_empty());
 
     let load = cluster.load("migration", 2, seed);
-    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
+    // The leader refuses while a follower is silent, as it can be on a busy host.
+    eventually("the raise", async || {
+        let raised = cluster.raftctl(&["feature-level", "raise"]).await;
+        (raised.code == 0)
+            .then_some(())
+            .ok_or_else(|| raised.stderr.join(" "))
+    })
+    .await;
     for _ in 0..4 {
         let node = random.random_range(1..=members);
         let victim = if random.random() {
