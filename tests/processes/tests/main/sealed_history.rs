@@ -135,13 +135,17 @@ async fn migrate(version: Version, members: u32) {
 
     let load = cluster.load("migration", 2, seed);
     // The leader refuses while a follower is silent, as it can be on a busy host.
-    eventually("the raise", async || {
+    let raised = eventually("all followers to answer the leader", async || {
         let raised = cluster.raftctl(&["feature-level", "raise"]).await;
-        (raised.code == 0)
-            .then_some(())
-            .ok_or_else(|| raised.stderr.join(" "))
+        let told = raised.stderr.join(" ");
+        if told.contains("does not answer the leader") {
+            Err(told)
+        } else {
+            Ok(raised)
+        }
     })
     .await;
+    raised.expect(0, &[]);
     for _ in 0..4 {
         let node = random.random_range(1..=members);
         let victim = if random.random() {
