@@ -3,7 +3,6 @@
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
 use processes::process::{self, Finished};
-use processes::wait::eventually;
 
 /// Starts a cluster with frequent snapshots, so that nodes soon drop their first entries.
 async fn start() -> Cluster {
@@ -23,14 +22,10 @@ async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
 /// Waits until the first operation in a node's log is beyond an index, and returns it.
 async fn first_index_beyond(cluster: &Cluster, node: u32, index: u64) -> u64 {
     let what = format!("node {node} to drop operations up to {index}");
-    eventually(&what, async || {
-        let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-        let first = status.first_index;
-        (first > index)
-            .then_some(first)
-            .ok_or(format!("it holds {first}"))
-    })
-    .await
+    let status = cluster
+        .wait_for(node, &what, |status| status.first_index > index)
+        .await;
+    status.first_index
 }
 
 /// Runs `raftctl watch` with a single replicator.

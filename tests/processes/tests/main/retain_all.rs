@@ -17,16 +17,11 @@ async fn history_survives_the_replacement_of_every_member() {
     options.replicator_flags.push("--retain-all".to_owned());
     let mut cluster = Cluster::start(options).await;
     let load = cluster.load("history", 4, 5);
-    eventually("all nodes to take several snapshots", async || {
-        for node in 1..=3 {
-            let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-            if status.snapshot_index < 400 {
-                return Err(format!("node {node} has one up to {}", status.snapshot_index));
-            }
-        }
-        Ok(())
-    })
-    .await;
+    cluster
+        .wait_for_all("all nodes to take several snapshots", |status| {
+            status.snapshot_index >= 400
+        })
+        .await;
 
     for node in 1..=3 {
         cluster.node(node).kill().await;

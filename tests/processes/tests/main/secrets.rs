@@ -3,7 +3,6 @@
 use processes::binaries;
 use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options};
-use processes::wait::eventually;
 use processes::{http, process};
 use std::fs;
 
@@ -60,13 +59,12 @@ async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
     let mut cluster = Cluster::start(options).await;
 
     certificates.write("peer.key", &key.replace('\n', " "));
-    let problem = eventually("a report of the key", async || {
-        let status = cluster.status(1).await.map_err(|status| status.to_string())?;
-        Some(status.security_problem)
-            .filter(|it| !it.is_empty())
-            .ok_or_else(String::new)
-    })
-    .await;
+    let status = cluster
+        .wait_for(1, "a report of the key", |status| {
+            !status.security_problem.is_empty()
+        })
+        .await;
+    let problem = status.security_problem;
     assert_hidden(&key, &problem);
     assert!(
         problem.contains("peer.key") && problem.contains("line breaks"),

@@ -12,18 +12,11 @@ async fn a_replaced_member_starts_from_a_snapshot() {
     let flags = ["--snapshot-every-operations", "100"];
     let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&flags)).await;
     let load = cluster.load("snapshots", 4, 5);
-    eventually("all logs to begin after a snapshot", async || {
-        for node in 1..=3 {
-            let status = cluster.status(node).await.map_err(|error| error.to_string())?;
-            if status.first_index <= 1 {
-                let first = status.first_index;
-                let last = status.commit_index;
-                return Err(format!("node {node} holds {first} to {last}"));
-            }
-        }
-        Ok(())
-    })
-    .await;
+    cluster
+        .wait_for_all("all logs to begin after a snapshot", |status| {
+            status.first_index > 1
+        })
+        .await;
 
     let leader = cluster.leader().await;
     let lost = cluster.others(&[leader])[0];
