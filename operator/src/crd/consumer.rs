@@ -21,7 +21,6 @@ use super::{bounds, pod_rules};
     kind = "RaftConsumer",
     plural = "raftconsumers",
     namespaced,
-    cel,
     doc = "Delivers operations of a RaftCluster to an HTTP endpoint, in order within each subject.",
     derive = "PartialEq",
     status = "RaftConsumerStatus",

@@ -1,19 +1,11 @@
 //! Tests of the validation rules of RaftConsumers. Every rule is violated once.
 
-use kube::core::cel::{Validator, compile_schema};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::RaftConsumer;
-use super::manifest::tests::schema;
+use super::validator::CrdValidator;
 use crate::resources::consumer::tests::consumer;
-
-/// The refusal of a RaftConsumer, with the defaults of the API server.
-fn refusal(new: &RaftConsumer, old: Option<&RaftConsumer>) -> String {
-    let schema = compile_schema(&schema::<RaftConsumer>());
-    let old: Option<Value> = old.map(|old| json!(old));
-    let checked = Validator::new().validate_compiled(&schema, &json!(new), old.as_ref());
-    checked.map_or_else(|errors| errors.to_string(), |()| String::new())
-}
+use crate::resources::tests::from_yaml;
 
 fn expect(refusal: &str, part: &str, case: &str) {
     assert!(
@@ -24,6 +16,7 @@ fn expect(refusal: &str, part: &str, case: &str) {
 
 #[test]
 fn invalid_specs_are_refused_with_advice() {
+    let validator = CrdValidator::of::<RaftConsumer>();
     let many = json!(vec!["a"; 32]);
     for (spec, part) in [
         ("{}", ""),
@@ -61,16 +54,21 @@ fn invalid_specs_are_refused_with_advice() {
         ("{http: {timeout: 2h}}", "between 10ms and 60m"),
         ("{http: {retry: {backoff: {min: 2m}}}}", "lower min or raise max"),
     ] {
-        expect(&refusal(&consumer(spec), None), part, spec);
+        expect(&validator.refusal(&consumer(spec), None), part, spec);
     }
     let mut long = consumer("{}");
     long.metadata.name = Some("a".repeat(64));
-    expect(&refusal(&long, None), "more than 63 characters", "a long name");
+    expect(
+        &validator.refusal(&long, None),
+        "more than 63 characters",
+        "a long name",
+    );
 }
 
 #[test]
 fn pod_settings_that_give_privileges_or_secrets_are_refused() {
     const PROXY: &str = "env: [{name: REPLICATOR_HTTP_PROXY, value: 'http://proxy'}]";
+    let validator = CrdValidator::of::<RaftConsumer>();
     let from = |source: &str| format!("env: [{{name: A, valueFrom: {{{source}}}}}]");
     for (spec, part) in [
         (PROXY, ""),
@@ -92,12 +90,13 @@ fn pod_settings_that_give_privileges_or_secrets_are_refused() {
         ("podAnnotations: {sidecar.istio.io/inject: 'false'}", ""),
         ("podAnnotations: {sidecar.istio.io/proxyImage: a}", "privileges"),
     ] {
-        expect(&refusal(&consumer(spec), None), part, spec);
+        expect(&validator.refusal(&consumer(spec), None), part, spec);
     }
 }
 
 #[test]
 fn cluster_account_order_and_start_cannot_change() {
+    let validator = CrdValidator::of::<RaftConsumer>();
     let time = "{startTime: '2026-01-31T12:00:00Z'}";
     for (before, after, part) in [
         ("{}", "{prefixes: [a], replicas: 0, http: {url: 'http://b'}}", ""),
@@ -121,17 +120,18 @@ fn cluster_account_order_and_start_cannot_change() {
         ("{}", time, "reset the consumer"),
         (time, &time.replace("31", "30"), "reset the consumer"),
     ] {
-        let refusal = refusal(&consumer(after), Some(&consumer(before)));
+        let refusal = validator.refusal(&consumer(after), Some(&consumer(before)));
         expect(&refusal, part, &format!("{before} to {after}"));
     }
 }
 
 #[test]
 fn the_sample_is_valid() {
+    let validator = CrdValidator::of::<RaftConsumer>();
     let sample = include_str!("../../../deploy/samples/consumer.yaml");
     let first = sample.split("\n---\n").next().unwrap();
     expect(
-        &refusal(&serde_saphyr::from_str(first).unwrap(), None),
+        &validator.refusal(&from_yaml::<RaftConsumer>(first), None),
         "",
         "consumer.yaml",
     );

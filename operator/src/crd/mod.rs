@@ -31,6 +31,8 @@ pub mod spec;
 pub mod state_machine;
 pub mod status;
 pub mod tls;
+#[cfg(test)]
+mod validator;
 
 pub use consumer::RaftConsumer;
 pub use spec::{RaftCluster, RaftClusterSpec};

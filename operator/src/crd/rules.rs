@@ -1,46 +1,20 @@
 //! Tests of the schema's validation rules, which the API server applies. Every rule is violated once.
 
-use kube::core::cel::{CompiledSchema, Validator, compile_schema};
 use serde_json::{Value, json};
 
-use super::manifest::tests::schema;
+use super::validator::CrdValidator;
 use super::{RaftCluster, RaftClusterStatus};
 use crate::resources::tests::cluster;
 
-/// Checks new RaftClusters by the manifest's rules.
-struct Rules {
-    schema: CompiledSchema,
-    validator: Validator,
-}
-
-impl Rules {
-    fn new() -> Self {
-        Self {
-            schema: compile_schema(&schema::<RaftCluster>()),
-            validator: Validator::new(),
-        }
-    }
-
-    /// The refusal of a RaftCluster with exactly these fields, to which the API server adds its defaults.
-    fn refusal(&self, spec: &str) -> String {
-        let spec: Value = serde_saphyr::from_str(spec).unwrap();
-        let object = json!({"metadata": {"name": "demo"}, "spec": spec});
-        let checked = self.validator.validate_compiled(&self.schema, &object, None);
-        checked.map_or_else(|errors| errors.to_string(), |()| String::new())
-    }
-}
-
-fn refusal(cluster: &RaftCluster, old: Option<&RaftCluster>) -> String {
-    let checked = match old {
-        Some(old) => cluster.validate_cel_update(old),
-        None => cluster.validate_cel(),
-    };
-    checked.map_or_else(|errors| errors.to_string(), |()| String::new())
+/// The refusal of a new RaftCluster with exactly these fields.
+fn refusal_of_spec(validator: &CrdValidator, spec: &str) -> String {
+    let spec: Value = serde_saphyr::from_str(spec).unwrap();
+    validator.refusal(&json!({"metadata": {"name": "demo"}, "spec": spec}), None)
 }
 
 #[test]
 fn valid_specs_are_accepted() {
-    let rules = Rules::new();
+    let validator = CrdValidator::of::<RaftCluster>();
     let long = "x".repeat(131_000);
     for spec in [
         "{}",
@@ -102,13 +76,13 @@ fn valid_specs_are_accepted() {
         // Names that the operator uses itself stay available.
         "env: [{name: RAFT_TLS_CERT, value: a}]\nvolumes: [{name: raftlog-tls, mountPath: /a, emptyDir: {}}]",
     ] {
-        assert_eq!(rules.refusal(spec), "", "{spec}");
+        assert_eq!(refusal_of_spec(&validator, spec), "", "{spec}");
     }
 }
 
 #[test]
 fn invalid_specs_are_refused_with_advice() {
-    let rules = Rules::new();
+    let validator = CrdValidator::of::<RaftCluster>();
     let long = "é".repeat(66_000);
     for (spec, part) in [
         ("replicas: 4", "replicas must be odd (1, 3, 5, 7 or 9)"),
@@ -385,14 +359,14 @@ fn invalid_specs_are_refused_with_advice() {
             "serviceAccount.annotations have more than 256 KiB",
         ),
     ] {
-        let refusal = rules.refusal(spec);
+        let refusal = refusal_of_spec(&validator, spec);
         assert!(refusal.contains(part), "{spec}: {refusal}");
     }
 }
 
 #[test]
 fn invalid_settings_of_erasure_are_refused_with_advice() {
-    let rules = Rules::new();
+    let validator = CrdValidator::of::<RaftCluster>();
     for (spec, part) in [
         ("allowErasure: true", "allowErasure needs"),
         (
@@ -406,13 +380,14 @@ fn invalid_settings_of_erasure_are_refused_with_advice() {
         ("archive: {url: 's3://backups', eraseAfter: 1w}", "such as 7d"),
         ("bootstrap: {archive: {ignoreErasures: [7]}}", "needs the url"),
     ] {
-        let refusal = rules.refusal(spec);
+        let refusal = refusal_of_spec(&validator, spec);
         assert!(refusal.contains(part), "{spec}: {refusal}");
     }
 }
 
 #[test]
 fn names_are_valid_for_services_and_do_not_collide() {
+    let validator = CrdValidator::of::<RaftCluster>();
     for (name, part) in [
         ("demo", ""),
         ("a-2", ""),
@@ -429,7 +404,7 @@ fn names_are_valid_for_services_and_do_not_collide() {
     ] {
         let mut cluster = cluster("replicas: 1");
         cluster.metadata.name = Some(name.into());
-        let refusal = refusal(&cluster, None);
+        let refusal = validator.refusal(&cluster, None);
         assert!(
             refusal.contains(part) && refusal.is_empty() == part.is_empty(),
             "{name}: {refusal}"
@@ -439,6 +414,7 @@ fn names_are_valid_for_services_and_do_not_collide() {
 
 #[test]
 fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
+    let validator = CrdValidator::of::<RaftCluster>();
     for (before, after, volumes, part) in [
         ("storage: {size: 1Gi}", "storage: {size: 2Gi}", None, ""),
         ("storage: {size: 1Gi}", "storage: {size: 1024Mi}", None, ""),
@@ -474,7 +450,7 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
             volume_size: Some(size.to_owned()),
             ..RaftClusterStatus::default()
         });
-        let refusal = refusal(&after_change, Some(&cluster(before)));
+        let refusal = validator.refusal(&after_change, Some(&cluster(before)));
         assert!(
             refusal.contains(part) && refusal.is_empty() == part.is_empty(),
             "{before} to {after}: {refusal}"
@@ -484,6 +460,7 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
 
 #[test]
 fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
+    let validator = CrdValidator::of::<RaftCluster>();
     let target =
         |index: u32| format!("bootstrap: {{archive: {{url: 's3://backups', targetIndex: {index}}}}}");
     let wrong = target(99);
@@ -516,7 +493,7 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
                 json!({"type": "Restored", "status": "True", "reason": reason, "message": "", "lastTransitionTime": time});
             serde_json::from_value(json!({"clusterId": "00000000000000c1", "conditions": [condition]})).unwrap()
         });
-        let refusal = refusal(&cluster(after), Some(&old));
+        let refusal = validator.refusal(&cluster(after), Some(&old));
         assert!(
             refusal.contains(part) && refusal.is_empty() == part.is_empty(),
             "{before} to {after}, {formed_with:?}: {refusal}"

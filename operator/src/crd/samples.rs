@@ -3,6 +3,8 @@
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
 use super::RaftCluster;
+use super::validator::CrdValidator;
+use crate::resources::tests::from_yaml;
 
 const SAMPLES: [(&str, &str); 10] = [
     ("minimal", include_str!("../../../deploy/samples/minimal.yaml")),
@@ -30,14 +32,14 @@ const SAMPLES: [(&str, &str); 10] = [
 fn sample(name: &str) -> RaftCluster {
     let (_, yaml) = SAMPLES.iter().find(|(known, _)| *known == name).unwrap();
     let first = yaml.split("\n---\n").next().unwrap();
-    serde_saphyr::from_str(first).unwrap()
+    from_yaml(first)
 }
 
 #[test]
 fn every_sample_is_valid() {
+    let validator = CrdValidator::of::<RaftCluster>();
     for (name, _) in SAMPLES {
-        let refusal = sample(name).validate_cel();
-        assert!(refusal.is_ok(), "{name}: {refusal:?}");
+        assert_eq!(validator.refusal(&sample(name), None), "", "{name}");
     }
 }
 

@@ -31,7 +31,6 @@ use super::tls::TlsSpec;
     plural = "raftclusters",
     shortname = "raft",
     namespaced,
-    cel,
     doc = "A replicated operation log: Raft nodes, each with a replicator that executes committed operations.",
     derive = "PartialEq",
     status = "RaftClusterStatus",

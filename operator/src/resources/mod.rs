@@ -93,13 +93,18 @@ pub(crate) mod tests {
 
     use super::*;
 
+    /// Reads YAML by way of JSON, as Kubernetes does. A YAML parser for each type of Kubernetes would take long to compile.
+    pub(crate) fn from_yaml<T: DeserializeOwned>(yaml: &str) -> T {
+        serde_json::from_value(serde_saphyr::from_str(yaml).unwrap()).unwrap()
+    }
+
     pub(crate) fn cluster(spec: &str) -> RaftCluster {
         let indented = spec.replace('\n', "\n  ");
         let yaml = format!(
             "apiVersion: raftlog.io/v1alpha1\nkind: RaftCluster\n\
              metadata: {{name: demo, namespace: shop, uid: u-1, generation: 1}}\nspec:\n  {indented}"
         );
-        serde_saphyr::from_str(&yaml).unwrap()
+        from_yaml(&yaml)
     }
 
     /// The arguments of a container, with spaces between them.

@@ -104,6 +104,13 @@ impl ApiServer {
         self.state().written.clone()
     }
 
+    /// The body of the first write that matches.
+    pub(super) fn find_written(&self, matches: impl Fn(&str, &Value) -> bool) -> Option<Value> {
+        let state = self.state();
+        let (_, body) = state.written.iter().find(|(path, body)| matches(path, body))?;
+        Some(body.clone())
+    }
+
     pub(super) fn clear_written(&self) {
         self.state().written.clear();
     }

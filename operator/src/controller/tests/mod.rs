@@ -69,8 +69,7 @@ impl Controller {
     async fn writes(&self, matches: impl Fn(&str, &Value) -> bool) -> Value {
         let start = Instant::now();
         loop {
-            let mut written = self.server.written().into_iter();
-            if let Some((_, body)) = written.find(|(path, body)| matches(path, body)) {
+            if let Some(body) = self.server.find_written(&matches) {
                 return body;
             }
             assert!(

@@ -229,9 +229,10 @@ fn problem(pod: &Pod, age_seconds: i64) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::tests::from_yaml;
 
     fn pod(yaml: &str) -> PodView {
-        let pod: Pod = serde_saphyr::from_str(yaml).unwrap();
+        let pod: Pod = from_yaml(yaml);
         PodView::new(
             &pod,
             NodeReport::Pending,
@@ -258,7 +259,7 @@ mod tests {
                  restartCount: 0, state: {{running: {{}}}}}}], containerStatuses: [{{name: node, image: x, imageID: '', ready: false, \
                  restartCount: 0, state: {{waiting: {{reason: PodInitializing}}}}}}]}}"
             );
-            let pod: Pod = serde_saphyr::from_str(&text).unwrap();
+            let pod: Pod = from_yaml(&text);
             super::problem(&pod, 1_000)
         };
         assert!(beside("istio-proxy").is_some(), "a sidecar runs all the time");
