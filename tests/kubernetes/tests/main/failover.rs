@@ -79,8 +79,8 @@ pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Im
     let installed = Installation::alone("machines", images);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
     cluster.until_ready(REPLICAS);
-    // The Kubernetes node of the clients is not broken.
-    let spared = machine_of(&installed, "demo-0");
+    // The Kubernetes node of the clients is not broken. The scheduler may give one a majority of the pods, so it has to be that one.
+    let spared = fullest_machine(&cluster);
     let toolbox = Toolbox::new(&installed, Some(&spared));
     let writer = Writer::start(&toolbox, &cluster);
     let mut all = Vec::new();
@@ -166,11 +166,8 @@ struct Round<'a> {
 impl Round<'_> {
     /// Returns the term of the new leader.
     fn run(&self, fault: Fault, times: &mut Times) -> u64 {
-        let installed = self.cluster.installation();
         let (leader, machine) = self.leader_elsewhere();
-        let placed: Vec<Placed> = (1..=REPLICAS)
-            .map(|node| placed(installed, &self.cluster.pod(node)))
-            .collect();
+        let placed = placed_members(self.cluster);
         let (inside, outside): (Vec<_>, Vec<_>) = placed.iter().partition(|pod| pod.machine == machine);
         let observe = |machine: &str, pods: &[&Placed]| {
             let pods: Vec<String> = pods
@@ -213,10 +210,7 @@ impl Round<'_> {
     /// Returns a leader on a Kubernetes node that may be broken: it is not that of the clients, and has no majority of the
     /// pods.
     fn leader_elsewhere(&self) -> (String, String) {
-        let installed = self.cluster.installation();
-        let placed: Vec<Placed> = (1..=REPLICAS)
-            .map(|node| placed(installed, &self.cluster.pod(node)))
-            .collect();
+        let placed = placed_members(self.cluster);
         let may_lead = |pod: &&Placed| {
             let beside = placed.iter().filter(|other| other.machine == pod.machine);
             pod.machine != self.spared && beside.count() < 3
@@ -267,8 +261,16 @@ fn placed(installed: &Installation, pod: &str) -> Placed {
     })
 }
 
-fn machine_of(installed: &Installation, pod: &str) -> String {
-    placed(installed, pod).machine
+fn placed_members(cluster: &RaftCluster<'_>) -> Vec<Placed> {
+    (1..=REPLICAS)
+        .map(|node| placed(cluster.installation(), &cluster.pod(node)))
+        .collect()
+}
+
+fn fullest_machine(cluster: &RaftCluster<'_>) -> String {
+    let pods = placed_members(cluster);
+    let neighbours = |pod: &&Placed| pods.iter().filter(|other| other.machine == pod.machine).count();
+    pods.iter().max_by_key(neighbours).unwrap().machine.clone()
 }
 
 /// The pod behind the leader's Service.

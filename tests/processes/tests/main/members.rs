@@ -33,7 +33,9 @@ async fn members_are_added_removed_and_replaced_under_load() {
     assert_eq!(voters(&members(&cluster).await), 6);
     load.wait_for_acknowledgements(100).await;
 
-    let first = cluster.leader().await;
+    // The new member has to stay, and on a busy host it may have been elected.
+    let first = 1;
+    cluster.make_leader(first).await;
     let removed = cluster.raftctl(&["member", "remove", &first.to_string()]).await;
     let told = removed.expect(0, &[]).text();
     assert!(

@@ -20,9 +20,12 @@ pub(super) async fn play(built: Built) {
     rolling_deployment(&stage.only("deploy"), &mut cluster).await;
     // These handlers would hold up the workers of the other scenarios.
     blocking_handlers(&stage.only("block")).await;
+    // These workers have to extend short leases in time, so their process has no other work meanwhile.
     tokio::join!(
         Box::pin(drain(stage.only("drain"))),
         Box::pin(hung_handler(stage.only("hung"))),
+    );
+    tokio::join!(
         Box::pin(steering::play(&stage)),
         Box::pin(batches::play(&stage)),
         Box::pin(links::play_on(&stage, &cluster)),

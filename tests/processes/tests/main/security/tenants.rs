@@ -134,7 +134,14 @@ async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client
             .await
             .json(200);
         assert_eq!(short["subjects"][0]["subject"], "orders/short/1");
-        let long = mailer.get(LONG).await.json(200);
+        // On a busy host, this page may move so slowly that the replicator takes it for unread too.
+        let long = eventually("the page of the other client", async || {
+            match mailer.get(LONG).await {
+                refused if refused.status == 503 => Err(format!("{refused:?}")),
+                page => Ok(page.json(200)),
+            }
+        })
+        .await;
         assert_eq!(long["subjects"].as_array().unwrap().len(), 4);
     };
     tokio::select! {
