@@ -1,1 +1,6 @@
-//! Nothing but dependencies: see `Cargo.toml`.
+//! Nothing but dependencies, and tests of them: see `Cargo.toml`.
+
+#[cfg(test)]
+mod layers;
+#[cfg(test)]
+mod same;

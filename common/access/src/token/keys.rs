@@ -135,7 +135,7 @@ impl KeySource {
     /// Fetches keys when they are wanted, until it is dropped. Returns at once outside a pod.
     pub(crate) async fn run(self) {
         match ApiServer::of_pod() {
-            Ok(server) => self.follow(server).await,
+            Ok(server) => self.follow(server, PAUSE).await,
             Err(why) => {
                 warn_of(&format!("{why:#}"));
                 self.known.send_modify(|known| known.fetch = Fetch::Impossible);
@@ -143,7 +143,7 @@ impl KeySource {
         }
     }
 
-    async fn follow(self, server: ApiServer) {
+    async fn follow(self, server: ApiServer, pause: Duration) {
         let mut problem = None;
         let mut failures = 0;
         loop {
@@ -167,7 +167,7 @@ impl KeySource {
                 }
             };
             let wanted = async {
-                sleep(PAUSE).await;
+                sleep(pause).await;
                 self.wanted.notified().await;
             };
             // The next attempt follows either way.
@@ -283,7 +283,7 @@ mod tests {
             }
         });
         let source = KeySource::new(directory.path().join("token-keys.json"));
-        tokio::spawn(source.clone().follow(server));
+        tokio::spawn(source.clone().follow(server, Duration::from_millis(100)));
         (source, answers, directory)
     }
 

@@ -100,11 +100,14 @@ impl TestReplicator {
     /// The state after executing this many operations.
     fn state(&self, index: u64) -> Vec<u8> {
         let seed = index.to_le_bytes();
-        let bytes = seed.into_iter().cycle().zip((0..=250).cycle());
-        bytes
-            .map(|(seed, byte): (u8, u8)| seed ^ byte)
-            .take(self.state_bytes)
-            .collect()
+        let counter = 0..=250_u8;
+        let period = seed.len() * counter.len();
+        let pairs = seed.into_iter().cycle().zip(counter.cycle());
+        let pattern: Vec<u8> = pairs.map(|(seed, byte)| seed ^ byte).take(period).collect();
+        // Byte by byte, a debug build would need seconds for a large state.
+        let mut state = pattern.repeat(self.state_bytes.div_ceil(period));
+        state.truncate(self.state_bytes);
+        state
     }
 
     /// Takes a message of the node and returns the responses.

@@ -24,10 +24,8 @@ use raftlog_proto::{
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::{net::TcpListener, sync::mpsc};
-use tokio_stream::{
-    Stream,
-    wrappers::{ReceiverStream, TcpListenerStream},
-};
+use tokio_stream::{Stream, wrappers::ReceiverStream};
+use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status, Streaming, transport::Server};
 
 /// The state that all nodes share.
@@ -267,7 +265,7 @@ async fn start(seed: u64, nodes: usize) -> (Client, Arc<Mutex<Cluster>>) {
         tokio::spawn(
             Server::builder()
                 .add_service(service)
-                .serve_with_incoming(TcpListenerStream::new(listener)),
+                .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true))),
         );
     }
     let backoff = Backoff {

@@ -1,6 +1,4 @@
-//! The parsers of `raftctl` and `kubectl raft` accept the commands that messages and samples print. `main/printed.rs` runs all commands.
-
-#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+//! The parsers of `raftctl` and `kubectl raft` accept the commands that messages and samples print. `../main/printed.rs` runs all commands.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
@@ -14,7 +12,7 @@ fn expect_raftctl(arguments: &[&str]) {
     assert!(error.is_none(), "raftctl {arguments:?}: {}", error.unwrap());
 }
 
-#[test]
+#[test_support::test]
 fn printed_commands_of_raftctl_and_the_plugin_exist() {
     let directory = tempfile::tempdir().unwrap();
     let plugin = directory.path().join("kubectl-raft");

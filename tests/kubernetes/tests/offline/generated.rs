@@ -1,7 +1,5 @@
 //! Generated files are up to date.
 
-#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
-
 use std::fs;
 
 use kubernetes_tests::command::{root, run, try_run};
@@ -236,5 +234,3 @@ fn the_network_policy_lets_the_operator_reach_pods_and_archivers() {
         }
     }
 }
-
-test_support::main!();
