@@ -7,9 +7,13 @@ _list:
 demo *flags:
     cargo run -- demo {{ flags }}
 
-# Run all tests, or those whose name contains a word
+# Run all but the long tests, or those whose name contains a word
 test *filter:
     cargo test --workspace {{ filter }}
+
+# The same with the long tests of rare faults
+test-all *filter:
+    cargo test --workspace {{ filter }} -- --include-ignored
 
 # Format, then run clippy and cargo-deny
 lint:

@@ -1,64 +1,54 @@
-# The cluster and the images for tests/kubernetes. Sourced by .ci/run.
+# Starts and stops the clusters for tests/kubernetes, and the Docker engine for kind. Sourced by .ci/run.
 #
-# If KUBECONFIG is set, its cluster has to have the images of RAFT_TEST_IMAGES, and nothing is built or started here.
-
+# A cluster runs only during a step, because an idle control plane takes CPU time from all other tests. It stays after a failure, so that
+# the cause can be found. If KUBECONFIG is set, its cluster has to have the images of RAFT_TEST_IMAGES.
 # shellcheck disable=SC2154
+
 k8s=$shared/k8s
-# The archives of images. Each is named as its image is in RAFT_TEST_IMAGES.
-images=target/ci/images
-if [[ ! ${KUBECONFIG-} ]]; then export CI_OWN_CLUSTER=1; fi
+test_engine=$shared/kind
+# The command before a test, with which it reaches the cluster.
+beside_cluster=()
+skipped_tests=()
 
-# Starts a cluster with the images that every test needs, made of the binaries in target/debug. It is left running.
+on_kubernetes() { # FILTER...
+  start_cluster
+  kubernetes_tests "$@"
+  stop_clusters
+}
+
+kubernetes_tests() { # FILTER...
+  local name
+  for name in "${skipped_tests[@]}"; do echo "test $name ... ignored, on kind"; done
+  run_tests "${beside_cluster[@]}" cargo test -p kubernetes-tests --test main -- "$@" "${skipped_tests[@]/#/--skip=}"
+}
+
+# For work on a test: leaves a cluster running, and prints the variables that cargo test needs for it.
 step_cluster() {
-  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
-  if [ -x "$k8s/up" ]; then
-    start_cluster
-    # shellcheck disable=SC1091
-    . "$k8s/env"
-    export RAFT_TEST_NODE_FAULT="$PWD/.ci/node-fault"
-  else
-    start_kind
+  start_cluster
+  export -p | grep -E '^declare -x (PATH|KUBECONFIG|RAFT_TEST_IMAGES|RAFT_TEST_NODE_FAULT)='
+  echo "Run the tests with: ${beside_cluster[*]/on_engine/$test_engine/run} cargo test -p kubernetes-tests"
+  if [ -f "$scratch/to_stop" ]; then echo "Stop the cluster with: $(<"$scratch/to_stop")"; fi
+}
+
+# Starts a cluster with all images that this run has built.
+start_cluster() {
+  local built
+  if [[ ${KUBECONFIG-} ]]; then return; fi
+  mapfile -t built < <(basename --suffix=.tar "$images"/*.tar)
+  if [[ ${CI_KIND-} || ! -x $k8s/up ]]; then
+    start_kind "${built[@]}"
+    return
   fi
-  local programs name
-  programs=$(stripped raft-operator raftctl raft-replicator)
-  for name in operator node replicator; do build_image "$programs" "raft-$name" "$name"; done
-  rm -r "$programs"
-  load_images operator node replicator
-}
-
-# The images that only some tests need.
-step_more_images() {
-  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
-  local programs
-  programs=$(stripped raftctl key-value)
-  debian_image
-  build_image "$programs" key-value key-value
-  build_image "$programs" ledger ledger
-  # The same binaries under another name: pods change to it when a test changes their image.
-  build_image "$programs" raft-node node-next
-  rm -r "$programs"
-  build_released_images 5b0c534 released node replicator
-  build_released_images 93444da second operator node replicator
-  build_released_images 5ddadeb2 third operator node replicator
-  build_released_images 18241df4 previous operator node replicator
-  load_images key-value ledger node-next {node,replicator}-released {operator,node,replicator}-{second,third,previous}
-}
-
-# Images of a released commit, from which a test upgrades.
-build_released_images() { # COMMIT SUFFIX NAME...
-  local programs name
-  programs=$(mktemp -d)
-  for name in raftctl raft-replicator raft-operator; do
-    # shellcheck disable=SC2154
-    xz --decompress --stdout "$releases/$1/bin/$name.xz" >"$programs/$name"
-  done
-  chmod +x "$programs"/*
-  for name in "${@:3}"; do build_image "$programs" "raft-$name" "$name-$2"; done
-  rm -r "$programs"
+  to_stop "$k8s/down"
+  start_kubelets
+  # shellcheck disable=SC1091
+  . "$k8s/env"
+  export RAFT_TEST_NODE_FAULT="$PWD/.ci/node-fault"
+  load_images "$k8s/load" "${built[@]}"
 }
 
 # A host that is busy with something else can be too slow for the limits of "up", which begins anew when called again.
-start_cluster() {
+start_kubelets() {
   local try state
   # shellcheck disable=SC1091,SC2153
   state=$(. "$k8s/env" && echo "$STATE")
@@ -72,60 +62,65 @@ start_cluster() {
   return 1
 }
 
-start_kind() {
-  docker info &>/dev/null ||
-    fail "no cluster for tests/kubernetes: start Docker for kind, or set KUBECONFIG and RAFT_TEST_IMAGES, as docs/internals/testing.md says"
-  go_binary kind sigs.k8s.io/kind@v0.33.0
-  helm_binary
-  export CI_KIND=1 KUBECONFIG=$PWD/target/ci/kubeconfig RAFT_TEST_NODE_FAULT=$PWD/tests/kubernetes/kind
-  tests/kubernetes/kind up
-  command -v kubectl >/dev/null || docker cp raft-test-control-plane:/usr/bin/kubectl target/ci/tools/bin
+start_kind() { # IMAGE...
+  export KUBECONFIG=$PWD/target/ci/kubeconfig RAFT_TEST_NODE_FAULT=$PWD/tests/kubernetes/kind
+  # The volumes of kind have no size, so none can be filled.
+  skipped_tests=(storage::full_disks_are_reported_and_replaced_during_the_outage storage::a_filling_volume_grows_once_its_class_allows_that)
+  if has_test_engine; then
+    start_engine
+    beside_cluster=(on_engine env KUBECONFIG="$KUBECONFIG")
+    "${beside_cluster[@]}" tests/kubernetes/kind up
+  else
+    docker info &>/dev/null ||
+      fail "no cluster for tests/kubernetes: start Docker for kind, or set KUBECONFIG and RAFT_TEST_IMAGES, as docs/internals/testing.md says"
+    provide kind
+    to_stop tests/kubernetes/kind down
+    tests/kubernetes/kind up
+    command -v kubectl >/dev/null || docker cp raft-test-control-plane:/usr/bin/kubectl "$tools/bin"
+  fi
+  load_images load_into_kind "$@"
 }
 
-# Prints a new directory with these binaries, without their symbols.
-stripped() { # BINARY...
-  local directory name
-  directory=$(mktemp -d)
-  for name in "$@"; do strip -o "$directory/$name" "target/debug/$name" || return; done
-  echo "$directory"
-}
-
-build_image() { # BINARIES TARGET NAME
-  local image=localhost/$2:ci-$3
-  buildah bud --quiet --isolation chroot --pull-never --build-context build="$1" -f deploy/Dockerfile \
-    --build-arg DEBIAN_IMAGE=localhost/debian:ci --target "$2" -t "$image" . >/dev/null
-  mkdir -p "$images"
-  rm -f "$images/$3.tar"
-  buildah push --quiet "$image" "docker-archive:$images/$3.tar:$image"
-  echo "$image" >"$images/$3.name"
-}
+load_into_kind() { "${beside_cluster[@]}" tests/kubernetes/kind load "$1"; }
 
 # Copies images to the Kubernetes nodes, and lists them in RAFT_TEST_IMAGES.
-load_images() { # NAME...
+load_images() { # COMMAND IMAGE...
   local name
-  for name in "$@"; do
-    if [[ ${CI_KIND-} ]]; then tests/kubernetes/kind load "$images/$name.tar"; else "$k8s/load" "$images/$name.tar"; fi
+  export RAFT_TEST_IMAGES=
+  for name in "${@:2}"; do
+    "$1" "$images/$name.tar"
     RAFT_TEST_IMAGES+=${RAFT_TEST_IMAGES:+,}$name=$(<"$images/$name.name")
   done
-  export RAFT_TEST_IMAGES
 }
 
-# The base of the ledger's image: the public Debian image, or an image of the packages in this host's mirror.
-debian_image() {
-  local image=localhost/debian:ci sources container
-  buildah inspect --type image "$image" >/dev/null 2>&1 && return
-  if buildah pull --quiet docker.io/library/debian:trixie-slim >/dev/null 2>&1; then
-    buildah tag docker.io/library/debian:trixie-slim "$image"
-    return
-  fi
-  for sources in /etc/apt/sources.list.d/{debian,ubuntu}.sources /etc/apt/sources.list; do
-    if [ -s "$sources" ]; then break; fi
-  done
-  container=$(buildah from scratch)
-  # shellcheck disable=SC1091
-  mmdebstrap --quiet --variant=minbase --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
-    --dpkgopt='path-exclude=/usr/share/locale/*' "$(. /etc/os-release && echo "$VERSION_CODENAME")" target/debian.tar - <"$sources"
-  buildah add --quiet "$container" target/debian.tar / >/dev/null
-  buildah commit --quiet --rm "$container" "$image" >/dev/null
-  rm target/debian.tar
+# Whether there is a Docker engine for tests next to the checkout. It runs in namespaces of its own, and pulls nothing.
+has_test_engine() { [ -x "$test_engine/up" ]; }
+
+# Compiles and downloads the programs of that engine, unless its cache has them.
+step_docker_engine() {
+  if has_test_engine; then "$test_engine/build"; fi
+}
+
+# A failed run may have left containers behind.
+start_engine() {
+  "$test_engine/down"
+  to_stop "$test_engine/down"
+  "$test_engine/up"
+}
+
+# The engine gives its commands another home directory.
+on_engine() { # COMMAND...
+  CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup} GOPATH=$(go env GOPATH) GOCACHE=$(go env GOCACHE) \
+    "$test_engine/run" "$@"
+}
+
+# Remembers a command for stop_clusters. It goes into a file, because another process stops a part at the time limit.
+to_stop() { # COMMAND...
+  echo "${*@Q}" >>"$scratch/to_stop"
+}
+
+stop_clusters() {
+  if [ ! -f "$scratch/to_stop" ]; then return; fi
+  bash -e "$scratch/to_stop"
+  rm "$scratch/to_stop"
 }

@@ -1,15 +1,15 @@
 # Runs and reports steps, also in the background. Sourced by .ci/run.
 
 logs=target/ci
-# Files of this run, through which steps in other processes report: `rows` has a line for each step that has ended.
+# Files of this run, through which steps in other processes report: `rows` has a line for each step that has passed, and `skipped` for
+# each part that was left out.
 scratch=$(mktemp -d)
-touch "$scratch/rows"
+touch "$scratch"/{rows,skipped}
+trap 'rm -rf "$scratch"' EXIT
 notes=()
-# Selected parts that did not fit into the time limit.
-skipped_parts=()
-# The process groups that run steps in the background, by their scheduling policy.
+# The process groups that run steps in the background, by their scheduling policy, and the one that runs with a timeout.
 declare -A background=()
-trap 'kill -- "${background[@]/#/-}" 2>/dev/null || true; rm -rf "$scratch"' EXIT
+timed_group=
 
 # CPU seconds that the whole host has spent: containers are no children of this script.
 cpu_seconds() {
@@ -20,33 +20,66 @@ cpu_seconds() {
 cpu_seconds_at_start=$(cpu_seconds)
 
 is_step() { declare -F "step_$1" >/dev/null; }
+has_passed() { grep --quiet "^$1 " "$scratch/rows"; }
+has_failure() { grep --quiet --no-messages -E '^(test .* FAILED$|(--- )?FAIL)' "$logs/$1.log"; }
+
+report_skipped() { # PART REASON
+  echo "SKIPPED, as $2: .ci/run $1" >>"$scratch/skipped"
+}
 
 # The part SUITE:PART is the step SUITE with the argument PART.
 run_step() { # NAME
   local name=$1 began=$SECONDS log=$logs/$1.log TIMEFORMAT='%0U %0S' status user system row
-  mkdir -p "$logs"
   printf '\n=== %s\n' "$name"
-  # In a separate shell, so that set -e applies inside; its exported variables are returned in a file.
+  # In a separate shell, so that set -e applies inside.
   set +e
   {
     time (
-      set -e
+      set -eE
+      # A process that the step leaves behind can keep tee from ending.
+      # shellcheck disable=SC2034
+      step_shell=$BASHPID
+      trap 'if ((BASHPID == step_shell)); then echo "FAIL: $name"; fi' ERR
       "step_${name%%:*}" "${name#*:}"
-      export -p | sed 's/^declare -x/declare -gx/' >"$scratch/$name.environment"
     ) 2>&1 | tee "$log"
     status=${PIPESTATUS[0]}
   } 2>"$scratch/$name.time"
   set -e
   read -r user system <"$scratch/$name.time"
   row=$(printf '%-45s %5d s %6d CPU-s, from %4d s to %4d s' "$name" $((SECONDS - began)) $((user + system)) "$began" "$SECONDS")
-  echo "$row" >>"$scratch/rows"
   echo "=== $row"
   if ((status != 0)); then
     explain "$name" "$log" "$status" >&2
     exit 1
   fi
-  # shellcheck disable=SC1090
-  . "$scratch/$name.environment"
+  echo "$row" >>"$scratch/rows"
+}
+
+# Sets the variable to yes if the command passes in time, and to no if it was stopped. A failure ends the run.
+#
+# The answer is no exit code, because in the condition of an `if`, bash would ignore set -e within all steps.
+run_with_timeout() { # VARIABLE SECONDS COMMAND...
+  set -m
+  "${@:3}" </dev/null &
+  timed_group=$!
+  set +m
+  if timeout --foreground "$2" tail --pid=$timed_group --follow --sleep-interval=0.1 /dev/null; then
+    wait $timed_group
+    printf -v "$1" yes
+  else
+    stop_background
+    printf -v "$1" no
+  fi
+  timed_group=
+}
+
+stop_background() {
+  local group
+  for group in "${background[@]}" $timed_group; do
+    kill -- "-$group" 2>/dev/null || continue
+    # Scripts get some time to remove their mounts and files.
+    timeout 10 sh -c "while kill -s 0 -- -$group; do sleep 0.1; done" 2>/dev/null || kill -KILL -- "-$group" 2>/dev/null || true
+  done
 }
 
 # The policy is one of chrt, such as other or idle. The output is held back until join_background, so that steps do not mix their lines.
@@ -97,6 +130,8 @@ summary() {
   local passed passed_count ignored ignored_count line rows test_logs
   mapfile -t rows <"$scratch/rows"
   mapfile -t test_logs < <(awk -v logs="$logs" '{ print logs "/" $1 ".log" }' "$scratch/rows")
+  # Without a file, sed and awk would wait for stdin.
+  test_logs+=(/dev/null)
   printf '\n=== passed in %d s, %d CPU-s\n' "$SECONDS" $(($(cpu_seconds) - cpu_seconds_at_start))
   for line in "${rows[@]}" "${notes[@]}"; do echo "    $line"; done
   # A test that one step ignores may pass in another.
@@ -106,9 +141,9 @@ summary() {
   while read -r line; do
     if [[ $line ]]; then echo "    SKIPPED $line"; fi
   done <<<"$ignored"
-  for line in "${skipped_parts[@]}"; do echo "    SKIPPED, as it would end too late: .ci/run $line"; done
+  sed 's/^/    /' "$scratch/skipped"
   # Each test and each step counts once, and so does each part that did not fit. A run with a failure has ended before this line.
   passed_count=$(awk '/^test result: ok/ { count += $4 } END { print count + 0 }' "${test_logs[@]}")
   ignored_count=$(grep --count . <<<"$ignored" || true)
-  echo "$((passed_count + ${#rows[@]})) passed, 0 failed, $((ignored_count + ${#skipped_parts[@]})) skipped"
+  echo "$((passed_count + ${#rows[@]})) passed, 0 failed, $((ignored_count + $(wc -l <"$scratch/skipped"))) skipped"
 }

@@ -1,4 +1,5 @@
 # The steps of every run, one function each. Sourced by .ci/run.
+# shellcheck disable=SC2154
 
 shared=../shared
 
@@ -8,8 +9,10 @@ export RUST_BACKTRACE=0
 export RAFT_TEST_REQUIRE_ALL=1
 # The binaries of released versions, as COMMIT/bin/NAME.xz.
 releases=$PWD/$shared/released
-if [ ! -d "$releases" ]; then releases=$PWD/target/released; fi
+if [ ! -d "$releases" ]; then releases=$cache/released; fi
 export RAFT_TEST_RELEASED=$releases
+# shellcheck disable=SC2034
+last_release=18241df4
 
 fail() { # MESSAGE
   echo ".ci/run: $1" >&2
@@ -32,6 +35,8 @@ readme_command() { # WORDS
 }
 
 step_lint() {
+  provide python_linters cargo_deny actionlint staticcheck
+  typescript_tools
   cargo fmt --all --check
   if git grep -nE '^(<{7}|>{7}) '; then fail 'these lines are left from a merge: resolve the conflict'; fi
   tests/fuzz/run check
@@ -41,18 +46,25 @@ step_lint() {
   actionlint
   tests/deploy/local
   git ls-files -z '*.py' deploy/olm/generate ':!sdk' | xargs -0 ruff check
+  mypy --strict --cache-dir=/dev/null .ci/*.py
   sdk/python/lint
   sdk/go/lint
   npm run --silent --prefix sdk/typescript lint
 }
 
+# The tests of this directory.
+step_ci_tests() {
+  PYTHONPATH=.ci python3 -B -m unittest discover --start-directory .ci/tests
+}
+
 step_site() {
-  site_tools
-  docs/site/build.py --mermaid target/ci/mermaid/package ${CI_SOURCE_URL:+--source "$CI_SOURCE_URL"}
+  provide mdbook mermaid
+  docs/site/build.py --mermaid "$tools/mermaid/package" ${CI_SOURCE_URL:+--source "$CI_SOURCE_URL"}
 }
 
 # It needs the internet, and can fail without a change, so only the nightly workflow asks for it.
 step_advisories() {
+  provide cargo_deny
   cargo deny --locked check advisories
 }
 
@@ -111,21 +123,15 @@ step_simulation() {
   target/debug/simulation --seeds "$first..$((first + count))"
 }
 
-# As for a reader, who has no Kubernetes cluster: its tests are ignored here, and run in first_steps and the suites.
+# As for a reader, who has no Kubernetes cluster: its tests are ignored here, and run in first_steps and the suites. The tests of a group
+# run in the suite external.
 step_tests() {
   local command
   command=$(readme_command 'cargo test')
   # shellcheck disable=SC2086
-  RAFT_TEST_KUBERNETES=no run_tests $command
+  RAFT_TEST_KUBERNETES=no RAFT_TEST_GROUP=none run_tests .ci/side-by-side $command
 }
 
 step_first_steps() {
-  kubernetes_tests first_steps::
-}
-
-# The volumes of kind have no size, so none can be filled.
-kubernetes_tests() { # FILTER...
-  local skipped=${CI_KIND:+storage::full_disks_are_reported_and_replaced_during_the_outage}
-  if [[ $skipped ]]; then echo "test $skipped ... ignored, on kind"; fi
-  run_tests cargo test -p kubernetes-tests --test main -- "$@" ${skipped:+"--skip=$skipped"}
+  on_kubernetes first_steps::
 }

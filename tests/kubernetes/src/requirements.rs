@@ -1,7 +1,7 @@
 //! The requirements of tests, given by environment variables. A test without them is skipped, unless nothing may be
 //! skipped.
 
-pub use test_support::requirements::{binary, go_binary, skip};
+pub use test_support::requirements::{binary, go_binary, installed, skip};
 use test_support::variables;
 
 /// The variable with the configuration file of the cluster.

@@ -1,11 +1,12 @@
 //! A team: a namespace that enforces restricted Pod Security, with a ServiceAccount, a Secret, an endpoint and a RaftConsumer.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::command::{root, run, try_run, try_run_with};
+use crate::command::{run, try_run, try_run_with};
 use crate::installation::Installation;
 use crate::raft_cluster::{Condition, condition};
 use crate::requirements;
@@ -13,8 +14,6 @@ use crate::wait::eventually;
 
 /// The name of its RaftConsumer, ServiceAccount and Secret.
 const NAME: &str = "hook";
-/// Where `.ci/run tools` installs the library.
-const LIBRARY: &str = "target/ci/webhooks/python/standardwebhooks";
 
 /// The namespace is removed when this is dropped.
 #[derive(Debug)]
@@ -36,11 +35,9 @@ pub struct Request {
     pub data: String,
 }
 
-/// Skips the test without the library that endpoints need.
-pub fn require_library() {
-    if !root().join(LIBRARY).is_dir() {
-        requirements::skip("the library of Standard Webhooks is missing: run .ci/run tools");
-    }
+/// Returns the directory of the library that endpoints need, or skips the test.
+pub fn require_library() -> PathBuf {
+    requirements::installed("webhook_libraries/python/standardwebhooks")
 }
 
 impl Team {
@@ -186,7 +183,8 @@ impl Team {
 
     /// Starts its endpoint, which rejects one subject. `image` has `python3` on its PATH.
     pub fn start_endpoint(&self, image: &str, rejected: &str) {
-        self.kubectl(&["create", "configmap", "library", "--from-file", LIBRARY]);
+        let library = require_library().display().to_string();
+        self.kubectl(&["create", "configmap", "library", "--from-file", &library]);
         self.apply(&json!({
             "apiVersion": "v1", "kind": "Service", "metadata": {"name": "endpoint"},
             "spec": {"selector": {"app": "endpoint"}, "ports": [{"port": 8080}]},

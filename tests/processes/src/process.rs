@@ -16,6 +16,8 @@ use tokio::time::timeout;
 
 /// Lines of each stream that a failed test shows, heartbeats aside.
 const TAIL_LINES: usize = 60;
+/// Compilers and the test suites of SDKs compute for half a minute, which takes far longer on a busy host.
+const TOOL_PATIENCE: Duration = Duration::from_mins(5);
 
 /// A process in its own process group, which is killed when this is dropped. A failing test prints the end of its
 /// output.
@@ -404,6 +406,21 @@ pub async fn run_with<A: AsRef<OsStr>>(
     environment: &[(&str, &str)],
     stdin: &[u8],
 ) -> Finished {
+    run_within(PATIENCE, binary, arguments, environment, stdin).await
+}
+
+/// As [`run`], with more time, for a compiler or a suite of tests.
+pub async fn run_tool<A: AsRef<OsStr>>(binary: &Path, arguments: &[A]) -> Finished {
+    run_within(TOOL_PATIENCE, binary, arguments, &[], &[]).await
+}
+
+async fn run_within<A: AsRef<OsStr>>(
+    limit: Duration,
+    binary: &Path,
+    arguments: &[A],
+    environment: &[(&str, &str)],
+    stdin: &[u8],
+) -> Finished {
     let (mut command, shown) = prepare(binary, arguments, environment);
     let mut child = command
         .stdin(Stdio::piped())
@@ -416,9 +433,9 @@ pub async fn run_with<A: AsRef<OsStr>>(
         // A process that rejects its flags does not read its input.
         let _ = input.write_all(&stdin).await;
     });
-    let output = timeout(PATIENCE, child.wait_with_output()).await;
+    let output = timeout(limit, child.wait_with_output()).await;
     let output = output
-        .unwrap_or_else(|_| panic!("{shown} still runs after {PATIENCE:?}"))
+        .unwrap_or_else(|_| panic!("{shown} still runs after {limit:?}"))
         .expect("output can be read");
     writer.abort();
     let stderr: Vec<String> = String::from_utf8_lossy(&output.stderr)

@@ -27,11 +27,7 @@ impl Python {
             Grpcio::Oldest => "oldest",
             Grpcio::Newest => "newest",
         };
-        let directory = binaries::workspace().join("target/ci/python-settings");
-        if !directory.join("requirements.txt").is_file() {
-            requirements::skip("gunicorn, Celery and the newest grpcio are missing: run .ci/run tools");
-        }
-        let interpreter = directory.join(name).join("bin/python");
+        let interpreter = requirements::installed(&format!("python_settings/{name}/bin/python"));
         Self { interpreter }
     }
 
@@ -96,7 +92,7 @@ impl Python {
 /// # Panics
 /// When a test fails, or none runs.
 pub async fn expect_tests_to_pass(command: &[String]) {
-    let finished = crate::process::run("/usr/bin/env".as_ref(), command, b"").await;
+    let finished = crate::process::run_tool("/usr/bin/env".as_ref(), command).await;
     let output = finished.stderr.join("\n");
     assert_eq!(finished.code, 0, "{output}");
     let has_run = |line: &String| line.starts_with("Ran ") && !line.starts_with("Ran 0 ");

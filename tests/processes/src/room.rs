@@ -7,7 +7,7 @@ use test_support::harness::cpus;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each member has two processes. A larger cluster counts as this many members, so that it fits on one CPU.
-const MEMBERS_PER_CPU: u32 = 5;
+const MEMBERS_PER_CPU: u32 = 7;
 
 static MEMBERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(MEMBERS_PER_CPU as usize * cpus()));
 

@@ -14,7 +14,7 @@ pub fn announce(test: &str) -> (u64, ChaCha8Rng) {
 pub fn announce_in(binary: &str, test: &str) -> (u64, ChaCha8Rng) {
     let seed = variables::number(SEED).unwrap_or_else(rand::random);
     println!(
-        "seed {seed}; replay with: {SEED}={seed} cargo test -p processes --test {binary} -- --exact {test}"
+        "seed {seed}; replay with: {SEED}={seed} cargo test -p processes --test {binary} -- --include-ignored --exact {test}"
     );
     (seed, ChaCha8Rng::seed_from_u64(seed))
 }

@@ -1,6 +1,7 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_core::Bounds;
@@ -26,7 +27,17 @@ fn run(options: &Options) -> Outcome {
 
 #[test]
 fn clusters_without_faults_elect_commit_and_execute() {
-    for seed in 0..20 {
+    expect_progress_without_faults(0..3);
+}
+
+#[test]
+#[ignore = "long test with more seeds"]
+fn more_clusters_without_faults_elect_commit_and_execute() {
+    expect_progress_without_faults(3..20);
+}
+
+fn expect_progress_without_faults(seeds: Range<u64>) {
+    for seed in seeds {
         let outcome = run(&Options::calm(seed));
         assert!(
             outcome.operations > OperationIndex(10),
@@ -38,6 +49,14 @@ fn clusters_without_faults_elect_commit_and_execute() {
 
 #[test]
 fn clusters_keep_all_invariants_under_faults() {
+    for seed in 0..4 {
+        run(&Options::draw(seed));
+    }
+}
+
+#[test]
+#[ignore = "long test with more seeds"]
+fn more_clusters_keep_all_invariants_under_faults() {
     let mut coverage = Coverage::default();
     for seed in 0..24 {
         coverage.add(&run(&Options::draw(seed)).coverage);
@@ -238,8 +257,18 @@ fn no_writer_is_refused_because_of_a_consumer() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
+    expect_equal_runs(100..101);
+}
+
+#[test]
+#[ignore = "long test with more seeds"]
+fn only_equal_seeds_give_equal_runs() {
+    expect_equal_runs(100..104);
+}
+
+fn expect_equal_runs(seeds: Range<u64>) {
     let mut previous = None;
-    for seed in 100..104 {
+    for seed in seeds {
         let one = run(&Options::draw(seed));
         let two = run(&Options::draw(seed));
         assert_eq!((one.trace, one.events), (two.trace, two.events), "seed {seed}");

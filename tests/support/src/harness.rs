@@ -11,6 +11,7 @@ use std::{fs, thread};
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
+use crate::group::{GroupFilter, TestGroup};
 use crate::times;
 
 #[doc(hidden)]
@@ -24,12 +25,39 @@ pub(crate) struct Skipped(pub(crate) String);
 pub struct Test {
     /// With the name of the crate.
     pub path: &'static str,
+    pub group: Option<TestGroup>,
+    /// The reason in `#[ignore = "REASON"]`.
+    pub ignore: Option<&'static str>,
     pub run: fn(),
+}
+
+impl Test {
+    /// Returns `None` if this run is about other tests, so that it does not even list this one.
+    fn to_trial(&self, groups: GroupFilter, arguments: &Arguments) -> Option<Trial> {
+        let name = self.path.split_once("::").map_or(self.path, |(_, name)| name);
+        let runnable = match (groups, self.group) {
+            (GroupFilter::Only(wanted), group) if group != Some(wanted) => return None,
+            (GroupFilter::Ungrouped, Some(group)) => ignored(name, format!("in the group {}", group.name())),
+            _ => trial(name, self.run),
+        };
+        match self.ignore {
+            None => Some(runnable),
+            Some(_) if arguments.ignored || arguments.include_ignored => {
+                Some(runnable.with_ignored_flag(true))
+            }
+            // With its flag, `libtest_mimic` would print no reason.
+            Some(reason) => Some(ignored(name, reason.to_owned())),
+        }
+    }
+}
+
+fn ignored(name: &str, reason: String) -> Trial {
+    Trial::ignorable_test(name, move || Ok(Completion::ignored_with(reason)))
 }
 
 inventory::collect!(Test);
 
-/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs three tests at a time for every two CPUs.
+/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs five tests at a time for every two CPUs.
 #[macro_export]
 macro_rules! main {
     () => {
@@ -39,7 +67,7 @@ macro_rules! main {
     };
     (mostly_waiting) => {
         fn main() -> std::process::ExitCode {
-            $crate::harness::run(file!(), Some((3 * $crate::harness::cpus()).div_ceil(2)))
+            $crate::harness::run(file!(), Some((5 * $crate::harness::cpus()).div_ceil(2)))
         }
     };
 }
@@ -47,7 +75,7 @@ macro_rules! main {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! register {
-    ($(#[$attribute:meta])* async fn $name:ident() $body:block) => {
+    ($group:tt $ignore:tt $(#[$attribute:meta])* async fn $name:ident() $body:block) => {
         $(#[$attribute])*
         fn $name() {
             // With one type for all tests, the runtime's generic code is compiled once, and not for each test.
@@ -56,18 +84,25 @@ macro_rules! register {
             let runtime = runtime.worker_threads(2).enable_all().build();
             runtime.expect("a runtime can be started").block_on(test);
         }
-        $crate::register!($name);
+        $crate::register!($group $ignore $name);
     };
-    ($(#[$attribute:meta])* fn $name:ident() $body:block) => {
+    ($group:tt $ignore:tt $(#[$attribute:meta])* fn $name:ident() $body:block) => {
         $(#[$attribute])*
         fn $name() $body
-        $crate::register!($name);
+        $crate::register!($group $ignore $name);
     };
-    ($name:ident) => {
+    ([$($group:ident)?] [$(ignore = $reason:literal)?] $name:ident) => {
         $crate::harness::submit! {
-            $crate::harness::Test { path: concat!(module_path!(), "::", stringify!($name)), run: $name }
+            $crate::harness::Test {
+                path: concat!(module_path!(), "::", stringify!($name)),
+                group: $crate::register!(@option $($crate::group::TestGroup::$group)?),
+                ignore: $crate::register!(@option $($reason)?),
+                run: $name,
+            }
         }
     };
+    (@option) => { None };
+    (@option $value:expr) => { Some($value) };
 }
 
 /// The number of CPUs that this process may use.
@@ -84,9 +119,11 @@ pub fn run(root: &str, at_once: Option<usize>) -> ExitCode {
             .filter(|_| root.ends_with("main.rs"))
             .unwrap_or(&root),
     );
-    let name = |test: &Test| test.path.split_once("::").map_or(test.path, |(_, name)| name);
+    let (flags, _) = split_filters(std::env::args());
+    let arguments = Arguments::from_iter(flags);
+    let groups = GroupFilter::from_environment();
     let mut trials: Vec<_> = inventory::iter::<Test>()
-        .map(|test| trial(name(test), test.run))
+        .filter_map(|test| test.to_trial(groups, &arguments))
         .collect();
     trials.sort_by(|one, other| one.name().cmp(other.name()));
     run_trials(trials, at_once)
@@ -189,6 +226,44 @@ mod tests {
             (counts.num_passed, counts.num_ignored, counts.num_failed),
             (1, 1, 1)
         );
+    }
+
+    #[test]
+    fn flags_and_groups_choose_the_tests_that_run() {
+        use GroupFilter::{All, Only, Ungrouped};
+        use TestGroup::{Browser, Java};
+        const PASSED: (u64, u64) = (1, 0);
+        const IGNORED: (u64, u64) = (0, 1);
+        const UNLISTED: (u64, u64) = (0, 0);
+        let long = Some("long");
+        for (group, ignore, groups, flag, expected) in [
+            (None, None, Ungrouped, None, PASSED),
+            (None, None, All, Some("--ignored"), UNLISTED),
+            (None, long, All, None, IGNORED),
+            (None, long, Ungrouped, Some("--ignored"), PASSED),
+            (None, long, All, Some("--include-ignored"), PASSED),
+            (None, None, Only(Java), None, UNLISTED),
+            (Some(Java), None, All, None, PASSED),
+            (Some(Java), None, Ungrouped, None, IGNORED),
+            (Some(Java), long, Ungrouped, Some("--ignored"), IGNORED),
+            (Some(Java), long, Only(Java), Some("--include-ignored"), PASSED),
+            (Some(Java), None, Only(Browser), None, UNLISTED),
+        ] {
+            let test = Test {
+                path: "main::a",
+                group,
+                ignore,
+                run: || {},
+            };
+            let arguments = Arguments::from_iter(["test", "--logfile=/dev/null"].into_iter().chain(flag));
+            let trials = test.to_trial(groups, &arguments).into_iter().collect();
+            let counts = libtest_mimic::run(&arguments, trials);
+            assert_eq!(
+                (counts.num_passed, counts.num_ignored),
+                expected,
+                "{group:?} {ignore:?} {groups:?} {flag:?}"
+            );
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Requirements of tests, besides Rust and a C compiler. A test without them is skipped, which needs [`harness`](crate::harness).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::harness::Skipped;
 
@@ -19,7 +19,7 @@ pub fn skip(why: &str) -> ! {
     unsupported(why)
 }
 
-/// Like [`skip`], even with `RAFT_TEST_REQUIRE_ALL`: for a feature of the kernel, which no installation can add.
+/// Like [`skip`], even with `RAFT_TEST_REQUIRE_ALL`: for a reason that no installation can remove, such as a feature of the kernel.
 pub fn unsupported(why: &str) -> ! {
     std::panic::resume_unwind(Box::new(Skipped(why.to_owned())))
 }
@@ -34,6 +34,14 @@ pub fn go_binary(name: &str) -> PathBuf {
     let installed = std::env::home_dir().map(|home| home.join("go/bin").join(name));
     let found = find_on_path(name).or(installed.filter(|path| path.is_file()));
     found.unwrap_or_else(|| skip(&format!("{name} is not on PATH: see docs/internals/testing.md")))
+}
+
+/// Returns a path among the tools that `.ci/run tools` installs, such as `http_libraries/node_modules`, or skips the test.
+pub fn installed(path: &str) -> PathBuf {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools");
+    let found = tools.canonicalize().map(|tools| tools.join(path));
+    let found = found.ok().filter(|found| found.exists());
+    found.unwrap_or_else(|| skip(&format!("target/tools/{path} is missing: run .ci/run tools")))
 }
 
 /// Skips the test unless this process is root. `purpose` completes "root is needed to".
@@ -62,7 +70,7 @@ pub fn faketime() -> String {
         "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
         std::env::consts::ARCH
     );
-    if !std::path::Path::new(&library).exists() {
+    if !Path::new(&library).exists() {
         skip("it needs the package faketime");
     }
     library

@@ -419,6 +419,7 @@ async fn a_skipped_operation_is_recorded_with_the_error_of_the_process() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost() {
     let seed = variables::number(SEED).unwrap_or_else(rand::random);
     println!("{SEED}={seed}");

@@ -607,6 +607,7 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost() {
     let seed = variables::number(SEED).unwrap_or_else(rand::random);
     println!("{SEED}={seed}");

@@ -24,4 +24,4 @@ mod state_machines;
 mod subjects;
 mod watchers;
 
-test_support::main!();
+test_support::main!(mostly_waiting);

@@ -27,7 +27,8 @@ fn commands_of_the_go_guide_pass_and_print_what_it_says() {
     run(PAGE, &format!("cd -P '{temporary}/module'\n. ./state\n{rest}"));
 
     let manifest = fs::read_to_string(directory.path().join("module/locks.yaml")).unwrap();
-    let cluster: RaftCluster = serde_saphyr::from_str(&manifest).unwrap();
+    let manifest = serde_saphyr::from_str(&manifest).unwrap();
+    let cluster: RaftCluster = serde_json::from_value(manifest).unwrap();
     let spec = serde_json::to_value(cluster.spec).unwrap();
     assert_eq!(spec["replicator"]["executor"]["stateMachine"]["image"], "locks:1");
 }

@@ -116,4 +116,4 @@ fn headings(page: &Path) -> BTreeSet<String> {
     anchors
 }
 
-test_support::main!();
+test_support::main!(mostly_waiting);

@@ -172,7 +172,7 @@ fn promtool(arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 fn alerts_fire_when_they_should() {
     requirements::binary("promtool");
     let cluster = format!("{ALERTS}/cluster.yaml");
@@ -197,7 +197,7 @@ fn alerts_fire_when_they_should() {
     }
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 fn queries_of_the_dashboard_are_valid() {
     requirements::binary("promtool");
     let queries = queries();
@@ -213,7 +213,7 @@ fn queries_of_the_dashboard_are_valid() {
     promtool(&["check", "rules", file.to_str().unwrap()]).unwrap_or_else(|said| panic!("{said}"));
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 fn the_dashboard_shows_commit_times_the_archive_and_no_rate_for_a_restore() {
     requirements::binary("promtool");
     let series = |name: &str, values: &str| json!({"series": format!("{name}{{namespace=\"shop\",raftcluster=\"demo\"}}"), "values": values});

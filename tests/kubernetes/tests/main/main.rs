@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use kubernetes_tests::requirements::{self, Images};
 use libtest_mimic::Trial;
 use test_support::harness;
+use test_support::requirements::unsupported;
 
 mod applications;
 mod archives;
@@ -28,6 +29,7 @@ mod majority;
 mod manifests;
 mod many;
 mod monitoring;
+mod network_policies;
 mod operators;
 mod plugin;
 mod printed;
@@ -101,6 +103,7 @@ const TESTS: &[Test] = &[
     test!(printed::every_printed_command_runs),
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),
     test!(consumers::conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore),
+    test!(network_policies::policies_admit_the_cluster_and_its_clients_and_no_other_pod),
     // These run alone.
     test!(consumers::two_teams_get_everything_through_an_outage_and_a_crash),
     test!(consumers::a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing),
@@ -125,16 +128,17 @@ const TESTS: &[Test] = &[
 ];
 
 fn main() -> ExitCode {
-    let is_off = std::env::var_os(SWITCH).is_some_and(|value| value == "no");
-    let mut trials: Vec<_> = TESTS
-        .iter()
-        .map(|&test| trial(test).with_ignored_flag(is_off))
-        .collect();
+    let mut trials: Vec<_> = TESTS.iter().copied().map(trial).collect();
     // A measurement: cargo test -p kubernetes-tests --test main -- --ignored two_hundred
     trials.push(trial(test!(many::two_hundred_clusters_need_few_resources)).with_ignored_flag(true));
     harness::run_trials(trials, Some(AT_ONCE))
 }
 
 fn trial((name, test): Test) -> Trial {
-    harness::trial(name, move || test(&requirements::cluster()))
+    harness::trial(name, move || {
+        if std::env::var_os(SWITCH).is_some_and(|value| value == "no") {
+            unsupported(&format!("{SWITCH} is no"));
+        }
+        test(&requirements::cluster());
+    })
 }

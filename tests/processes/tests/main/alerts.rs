@@ -163,7 +163,7 @@ impl Prometheus {
     }
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_while_members_and_executors_fail() {
     let binary = requirements::binary("prometheus");
     let mut options = Options::quick().of(3);
@@ -198,7 +198,7 @@ async fn alerts_fire_while_members_and_executors_fail() {
     prometheus.expect(&["RaftExecutionStopped"]).await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_for_a_full_disk() {
     let binary = requirements::binary("prometheus");
     let volume = Volume::mount(64);
@@ -213,7 +213,7 @@ async fn alerts_fire_for_a_full_disk() {
     prometheus.expect_none().await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_for_a_stalled_disk() {
     let binary = requirements::binary("prometheus");
     let volume = Volume::mount_disk(256);
@@ -226,7 +226,7 @@ async fn alerts_fire_for_a_stalled_disk() {
     prometheus.expect_none().await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_for_failing_snapshots() {
     let binary = requirements::binary("prometheus");
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -238,7 +238,7 @@ async fn alerts_fire_for_failing_snapshots() {
         .await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_for_slow_executors_and_changing_leaders() {
     let binary = requirements::binary("prometheus");
     let cluster = situations::with_backlog(3, 2_000).await;
@@ -253,7 +253,7 @@ async fn alerts_fire_for_slow_executors_and_changing_leaders() {
         .await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn alerts_fire_for_certificates_and_connections() {
     let binary = requirements::binary("prometheus");
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -291,7 +291,7 @@ async fn alerts_fire_for_certificates_and_connections() {
         .await;
 }
 
-#[test_support::test]
+#[test_support::test(Prometheus)]
 async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
     let binary = requirements::binary("prometheus");
     // The free space on the disk of this host must not matter.

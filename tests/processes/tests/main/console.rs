@@ -258,7 +258,7 @@ pub(crate) async fn expect_width_to_fit(browser: &mut Browser) {
     wait_until(browser, "the page to fit the screen", width).await;
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn browser_shows_operations_and_the_death_of_a_leader() {
     let mut browser = Browser::start().await;
     let mut cluster = Cluster::start(Options::quick().of(5)).await;

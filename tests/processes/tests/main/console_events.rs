@@ -213,7 +213,7 @@ async fn drop_history(cluster: &mut Cluster, client: &Client) {
     cluster.replicator(1).delete_directory();
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn browser_shows_subjects_and_follows_their_events() {
     let mut browser = Browser::start().await;
     let flags = ["--snapshot-every-operations", "10"];
@@ -293,7 +293,7 @@ async fn browser_shows_subjects_and_follows_their_events() {
     assert_eq!(browser.evaluate("failures").await, Ok(json!([])));
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn an_open_page_replaces_an_erased_event() {
     let mut browser = Browser::start().await;
     let raftctl = || processes::binaries::path("raftctl");
@@ -332,7 +332,7 @@ async fn an_open_page_replaces_an_erased_event() {
     .await;
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn browser_shows_how_far_each_consumer_is_with_a_subject() {
     let mut browser = Browser::start().await;
     let (cluster, consumer) = workers::start(json!({"prefixes": ["orders/"]})).await;

@@ -280,6 +280,7 @@ async fn a_port_in_use_stops_the_demo() {
 
 /// The demo reports the end of a process, continues without it, and starts it again with its data.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_killed_process_is_started_again() {
     let demo = Demo::prepare();
     let mut process = demo.start(&["--nodes", "3", "--interval", "100ms"]);

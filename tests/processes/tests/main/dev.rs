@@ -226,6 +226,7 @@ async fn a_state_machine_that_does_not_listen_is_reported() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn the_helper_kills_a_member_that_does_not_stop() {
     let directory = tempfile::tempdir().unwrap();
     let stuck = directory.path().join("raftctl");

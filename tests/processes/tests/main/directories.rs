@@ -105,6 +105,7 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
 
 /// Three empty nodes are a majority of the nodes in the flags, but not of the cluster.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
     let mut cluster = Cluster::start(Options::quick()).await;
     cluster.submit(1, "before").await.expect("the cluster works");
@@ -149,7 +150,7 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
     })
     .await;
     cluster
-        .raftctl(&["submit", "refused everywhere"])
+        .raftctl(&["submit", "--timeout=3s", "refused everywhere"])
         .await
         .expect(3, &["leader"]);
 }

@@ -116,6 +116,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_leader_with_a_full_disk_transfers_leadership() {
     let volume = Volume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
@@ -144,6 +145,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_follower_with_a_full_disk_delays_no_commit() {
     let volume = Volume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
@@ -163,12 +165,14 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn reads_survive_failovers_after_a_burst_has_filled_all_disks() {
     read_after_failovers(&[1, 2, 3], 256).await;
 }
 
 /// The leader has a larger volume, for which it would keep more operations uncommitted.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn reads_survive_failovers_after_a_burst_has_filled_the_disks_of_the_followers() {
     read_after_failovers(&[2, 3], VOLUME_MEBIBYTES).await;
 }
@@ -231,11 +235,13 @@ async fn assert_history_is_readable(cluster: &Cluster, node: u32) {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_cluster_starts_on_full_disks() {
     start_on_full_disks("ext4", 64).await;
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_cluster_starts_on_full_btrfs_disks() {
     start_on_full_disks("btrfs", 256).await;
 }

@@ -110,6 +110,7 @@ async fn directories_stay_small_when_more_is_written_than_a_disk_holds() {
 /// A replicator is stopped while more is written than its disk can hold. Its node replaces its log by snapshots from
 /// the leader, and the replicator is restored from a snapshot when it continues.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
     let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
@@ -158,6 +159,7 @@ async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
 /// Stopped replicators prevent the compaction of logs. The leader refuses operations before its disk is full, and
 /// accepts them again once the replicators continue.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
     let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&[
         "--snapshot-every-operations",

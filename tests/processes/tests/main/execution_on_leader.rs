@@ -94,6 +94,7 @@ fn check(leaderships: &[Leadership], log: &[Logged]) {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn operations_are_executed_in_order_while_leaders_are_killed() {
     const KILLS: u32 = 6;
     let (seed, _) =

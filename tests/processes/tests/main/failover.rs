@@ -39,6 +39,7 @@ async fn acknowledged_operations_survive_killed_leaders() {
 
 /// A paused leader does not know its successor. Its messages after it resumes must have no effect.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_paused_leader_steps_down_when_it_resumes() {
     let (seed, _) = seed::announce("failover::a_paused_leader_steps_down_when_it_resumes");
     let mut cluster = Cluster::start(Options::quick().of(3)).await;

@@ -16,14 +16,19 @@ use raftlog_proto::v1::{
 use tokio_stream::StreamExt;
 use tonic::{Code, Status};
 
-/// Returns a cluster, and the statuses of its leader and of a follower.
-async fn cluster_and_views() -> (Cluster, NodeStatus, NodeStatus) {
-    let cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+/// No case may change anything, so they share a cluster.
+#[test_support::test]
+async fn foreign_and_invalid_messages_are_refused_and_change_nothing() {
+    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     let leader = cluster.leader_among(&cluster.numbers()).await;
     let follower = cluster.others(&[leader.node])[0];
     let follower = cluster.status(follower).await.expect("it runs");
-    (cluster, leader, follower)
+    messages_for_another_cluster_or_member_are_refused(&cluster, &leader, &follower).await;
+    a_member_of_a_cluster_refuses_bootstrap(&cluster, &leader, &follower).await;
+    a_replicator_refuses_another_clusters_node(&mut cluster, &follower).await;
+    invalid_entries_from_the_leader_are_refused(&mut cluster, &leader, &follower).await;
+    expect_undisturbed(&mut cluster, &leader).await;
 }
 
 /// Checks that the leader and the term are unchanged, and that the cluster accepts operations.
@@ -43,9 +48,11 @@ async fn append(port: u16, request: AppendEntriesRequest) -> Result<(), Status> 
     Ok(())
 }
 
-#[test_support::test]
-async fn messages_for_another_cluster_or_member_are_refused() {
-    let (mut cluster, leader, follower) = cluster_and_views().await;
+async fn messages_for_another_cluster_or_member_are_refused(
+    cluster: &Cluster,
+    leader: &NodeStatus,
+    follower: &NodeStatus,
+) {
     let header = |cluster_id, to_member| {
         Some(Header {
             cluster_id,
@@ -104,12 +111,13 @@ async fn messages_for_another_cluster_or_member_are_refused() {
             "AppendEntries: {refused:?}"
         );
     }
-    expect_undisturbed(&mut cluster, &leader).await;
 }
 
-#[test_support::test]
-async fn a_member_of_a_cluster_refuses_bootstrap() {
-    let (mut cluster, leader, follower) = cluster_and_views().await;
+async fn a_member_of_a_cluster_refuses_bootstrap(
+    cluster: &Cluster,
+    leader: &NodeStatus,
+    follower: &NodeStatus,
+) {
     let member = |view: &NodeStatus| Member {
         member_id: view.member_id,
         node: view.node,
@@ -119,9 +127,9 @@ async fn a_member_of_a_cluster_refuses_bootstrap() {
     };
     let mut client = ClusterClient::new(api::channel(cluster.port(follower.node)));
     for (cluster_id, members) in [
-        (follower.cluster_id ^ 1, vec![member(&follower)]),
-        (follower.cluster_id, vec![member(&follower)]),
-        (follower.cluster_id ^ 1, vec![member(&leader)]),
+        (follower.cluster_id ^ 1, vec![member(follower)]),
+        (follower.cluster_id, vec![member(follower)]),
+        (follower.cluster_id ^ 1, vec![member(leader)]),
         (0, vec![]),
     ] {
         let request = BootstrapRequest {
@@ -135,12 +143,9 @@ async fn a_member_of_a_cluster_refuses_bootstrap() {
         let explained = reason_of(&refused).is_some() || refused.code() == Code::InvalidArgument;
         assert!(explained, "{request:?} is refused without a reason: {refused:?}");
     }
-    expect_undisturbed(&mut cluster, &leader).await;
 }
 
-#[test_support::test]
-async fn a_replicator_refuses_another_clusters_node() {
-    let (mut cluster, leader, follower) = cluster_and_views().await;
+async fn a_replicator_refuses_another_clusters_node(cluster: &mut Cluster, follower: &NodeStatus) {
     let hello = NodeHello {
         cluster_id: follower.cluster_id ^ 1,
         member_id: follower.member_id,
@@ -166,13 +171,14 @@ async fn a_replicator_refuses_another_clusters_node() {
         "{refused:?}"
     );
     cluster.wait_until_ready().await;
-    expect_undisturbed(&mut cluster, &leader).await;
 }
 
 /// Valid protobuf messages from the leader with invalid contents cause an error, and no panic.
-#[test_support::test]
-async fn invalid_entries_from_the_leader_are_refused() {
-    let (mut cluster, leader, follower) = cluster_and_views().await;
+async fn invalid_entries_from_the_leader_are_refused(
+    cluster: &mut Cluster,
+    leader: &NodeStatus,
+    follower: &NodeStatus,
+) {
     let header = Header {
         cluster_id: follower.cluster_id,
         from_member: leader.member_id,
@@ -260,5 +266,4 @@ async fn invalid_entries_from_the_leader_are_refused() {
         assert!(cluster.node(follower.node).is_running(), "{what} ended the node");
     }
     cluster.wait_until_ready().await;
-    expect_undisturbed(&mut cluster, &leader).await;
 }

@@ -65,6 +65,7 @@ async fn killed_leader_is_not_named_while_its_followers_still_wait_for_it() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn executor_that_hangs_is_reported() {
     let mut options = Options::quick().of(1);
     let flags = [

@@ -233,6 +233,7 @@ fn length() -> Duration {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn each_transfer_is_applied_once_while_processes_are_killed() {
     const TEST: &str = "ledger::each_transfer_is_applied_once_while_processes_are_killed";
     let python = Python::find();

@@ -46,6 +46,7 @@ async fn wait_for(cluster: &Cluster, node: u32, state: HistoryState) {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn the_last_member_with_the_history_stays_until_another_has_copied_it() {
     let mut cluster = moved().await;
     for node in [1, 2] {

@@ -71,6 +71,7 @@ async fn streams_wait_for_their_turn_and_propose_each_operation_once() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_clients() {
     let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(2)).await;
     let leader = cluster.leader().await;
@@ -107,6 +108,7 @@ async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_c
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn long_calls_on_many_connections_are_committed_or_refused() {
     // A port gets a quarter of them, and keeps an eighth of that from clients.
     if raise_descriptor_limit() < 4_096 {

@@ -346,7 +346,7 @@ async fn recovery_and_backups_keep_the_parked_operations_of_a_leader() {
     }
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn the_live_page_shows_a_parked_operation_and_its_error() {
     let mut browser = Browser::start().await;
     let directory = tempfile::tempdir().unwrap();

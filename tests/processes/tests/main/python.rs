@@ -114,6 +114,7 @@ async fn the_python_clients_work_in_forks_loops_and_frameworks() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn the_python_clients_work_on_slow_networks() {
     let pythons = [Grpcio::Oldest, Grpcio::Newest].map(Python::with);
     let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);

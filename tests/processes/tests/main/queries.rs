@@ -14,6 +14,7 @@ use tonic::Code;
 
 /// A leader that resumes does not know its successor for a while, and neither does its replicator.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
     let test = "queries::queries_are_linearizable_while_leaders_are_killed_and_paused";
     let (seed, _) = seed::announce(test);

@@ -22,7 +22,7 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
 
     // The leader does not know yet that it lost its quorum. It appends the operation, and cannot commit it.
     cluster.node(down[2]).kill().await;
-    let mut in_flight = cluster.start_raftctl("in flight", &["submit", "in flight"]);
+    let mut in_flight = cluster.start_raftctl("in flight", &["submit", "--timeout=5s", "in flight"]);
     let status = in_flight.wait().await;
     assert_eq!(
         status.code(),
@@ -36,7 +36,7 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
         cluster.wait_until_unready(node, &["eader"]).await;
     }
     cluster
-        .raftctl(&["submit", "without a leader"])
+        .raftctl(&["submit", "--timeout=3s", "without a leader"])
         .await
         .expect(3, &["leader"]);
     let refused = cluster

@@ -489,8 +489,8 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
 
 #[test_support::test]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
-    for more in [&[][..], &["--stream"], &["--shared"]] {
+    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
+    let runs = [&[][..], &["--stream"], &["--shared"]].map(async |more| {
         let bench = [
             "bench",
             "--clients",
@@ -507,7 +507,8 @@ async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
         for word in ["p50", "p99", "max", "fdatasync", "echo"] {
             assert!(text.to_lowercase().contains(word), "no {word} in {text}");
         }
-    }
+    });
+    futures::future::join_all(runs).await;
     // All operations are equal, so the history cannot be checked, but the logs must be equal.
     let logs = cluster.settled_logs(&cluster.numbers()).await;
     assert!(logs.values().all(|log| log == &logs[&1]));

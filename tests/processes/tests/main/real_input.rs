@@ -52,6 +52,7 @@ async fn a_submitted_file_is_read_unchanged() {
 
 /// No line is repeated, lost or moved when the leader changes.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_file_is_submitted_once_while_leaders_are_killed() {
     const LINES: u64 = 30_000;
     let mut cluster = Cluster::start(Options::quick().of(3)).await;

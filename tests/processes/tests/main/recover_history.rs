@@ -109,6 +109,7 @@ async fn stop(cluster: &mut Cluster) -> Vec<Logged> {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn replicators_that_are_ahead_keep_the_shared_history() {
     let mut store = Store::stopped(3).await;
     store.get_replicators_ahead().await;
@@ -140,6 +141,7 @@ async fn replicators_that_are_ahead_keep_the_shared_history() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn log_of_one_member_is_combined_with_the_history_of_another() {
     let mut store = Store::stopped(2).await;
     store.get_replicators_ahead().await;
@@ -174,6 +176,7 @@ async fn log_of_one_member_is_combined_with_the_history_of_another() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn replicator_with_another_end_keeps_the_history_before_the_log() {
     let mut store = Store::stopped(1).await;
     let replicator = store.cluster.replicator(1).directory().to_owned();

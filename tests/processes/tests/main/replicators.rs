@@ -90,6 +90,7 @@ async fn a_watch_prints_new_operations() {
 
 /// A watch continues at another replicator when the node next to its replicator dies.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_watch_leaves_a_replicator_whose_node_died() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let addresses: BTreeMap<u32, Endpoint> = cluster

@@ -11,6 +11,7 @@ use processes::wait::eventually;
 
 /// Without the flag, each of these members would start from a snapshot.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn history_survives_the_replacement_of_every_member() {
     let flags = ["--retain-all", "--snapshot-every-operations", "100"];
     let mut options = Options::quick().of(3).with_node_flags(&flags);

@@ -181,11 +181,13 @@ async fn migrate(version: Version, members: u32) {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_store_of_version_0_2_migrates_with_kills_on_a_nearly_full_volume() {
     migrate(Version::V0_2, 1).await;
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_store_of_version_0_3_migrates_with_kills_on_nearly_full_volumes() {
     migrate(Version::V0_3, 3).await;
 }

@@ -83,11 +83,13 @@ fn long_append() -> Value {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn the_rust_sdk_tells_a_slow_link_from_a_node_that_hangs() {
     Box::pin(tell_slow_from_hanging(Sdk::Rust)).await;
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn the_go_sdk_tells_a_slow_link_from_a_node_that_hangs() {
     Box::pin(tell_slow_from_hanging(Sdk::Go)).await;
 }

@@ -54,6 +54,7 @@ impl Stores {
 /// Each step compares the value with that of the previous step. So the next step fails if a step is lost, repeated or
 /// out of order.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
     const STEPS: u64 = 300;
     let (_, mut random) =
@@ -94,6 +95,7 @@ async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_pod_without_data_is_restored_from_a_snapshot() {
     let mut stores = Stores::start(&["--snapshot-every-operations", "100"]).await;
     let session = stores.client().session("writer", 1).expect("a session");
@@ -156,6 +158,7 @@ async fn raftctl_shows_results_and_failures_of_executors() {
 
 /// Clients wait for the results of the leader's state machine.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn leadership_moves_to_a_node_whose_state_machine_works() {
     let mut stores = Stores::start(&[]).await;
     let session = stores.client().session("writer", 1).expect("a session");

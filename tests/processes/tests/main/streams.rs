@@ -105,6 +105,7 @@ async fn a_stream_is_appended_in_order() {
 
 /// Leaders are killed repeatedly. The client starts each new stream after the last answer.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());
@@ -325,6 +326,7 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
 
 /// Requests that take different ways may overtake each other by more sequences than a session remembers.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn late_operations_of_a_session_are_appended_once() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());

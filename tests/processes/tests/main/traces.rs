@@ -217,6 +217,7 @@ async fn export_needs_no_system_cas_and_ignores_proxies() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn operations_succeed_without_a_collector() {
     // The port is reserved, and refuses connections.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();

@@ -7,6 +7,7 @@
 
 mod consumers;
 mod fault;
+mod read_latency;
 mod replacement;
 mod run;
 
@@ -15,14 +16,11 @@ use processes::network::{self, Network};
 use processes::{binaries, seed};
 use run::{Executor, Run};
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use test_support::variables;
 
 const NODES: u32 = 5;
-
-/// Runs one test at a time, because the tests check how soon the cluster recovers.
-static TURNS: Mutex<()> = Mutex::new(());
 
 /// Sets for how many seconds faults occur.
 const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
@@ -31,12 +29,14 @@ const SECONDS_DEFAULT: u64 = 15;
 /// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends. Some do
 /// so through the SDKs for Rust, Go and Python. Other clients use curl.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 fn the_cluster_is_linearizable_under_faults() {
     run("the_cluster_is_linearizable_under_faults", Executor::Log);
 }
 
 /// Each replicator has a key-value store. Clients wait for results, and query any node.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 fn a_key_value_store_is_linearizable_under_faults() {
     run(
         "a_key_value_store_is_linearizable_under_faults",
@@ -46,8 +46,9 @@ fn a_key_value_store_is_linearizable_under_faults() {
 
 /// Each operation reaches each consumer, in order within each subject, and no consumer makes the cluster refuse a writer.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 fn consumers_get_every_operation_in_order_under_faults() {
-    let _turn = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = take_turn();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
     let network = Network::make(consumers::NODES, 64);
@@ -55,7 +56,7 @@ fn consumers_get_every_operation_in_order_under_faults() {
 }
 
 fn run(test: &str, executor: Executor) {
-    let _turn = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = take_turn();
     let (seed, random) = seed::announce_in("nemesis", test);
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
@@ -68,6 +69,12 @@ fn run(test: &str, executor: Executor) {
         let run = Run::start(network, all, executor, sdks, seed, pause_max(length)).await;
         run.finish(random, length).await;
     });
+}
+
+/// Lets one test run at a time, because the tests check how soon the cluster answers.
+fn take_turn() -> MutexGuard<'static, ()> {
+    static TURNS: Mutex<()> = Mutex::new(());
+    TURNS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn length() -> Duration {

@@ -7,6 +7,7 @@ use processes::{binaries, process::Process};
 use super::{Cluster, Options, archive, eventually, json, submit, url};
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn archiver_finds_the_replicators_of_new_members() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;

@@ -78,6 +78,7 @@ async fn lose_all_data(cluster: &mut Cluster) -> String {
 /// Archivers are killed under load, two at a time. The archive has all operations once, and a cluster that is restored from it continues
 /// after the target without executing anything again.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn archive_is_complete_after_kills_and_restores_a_cluster() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let url = url(&cluster);
@@ -379,6 +380,7 @@ async fn recovered_cluster_is_archived_in_its_own_directory() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_restore_to_a_full_disk_leaves_no_identity() {
     let volume = processes::volume::Volume::mount(16);
     let (cluster, _machines) = archive_large_state().await;
@@ -394,6 +396,7 @@ async fn a_restore_to_a_full_disk_leaves_no_identity() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn large_state_is_restored() {
     let (mut cluster, mut machines) = archive_large_state().await;
     machines.of(1).kill().await;

@@ -119,7 +119,7 @@ fn sas_token() -> String {
     format!("sv=2019-12-12&ss=b&srt=sco&sp=rwdlc&se=2200-01-01T00:00:00Z&sig={signature}")
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn archive_in_azurite_is_restored() {
     let program = requirements::binary("azurite-blob");
     let cluster = Cluster::start(Options::quick().of(1)).await;

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::{URL, json, servers, start, submit, wait_for};
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn archiver_continues_once_expired_credentials_are_renewed() {
     let (cluster, s3) = start().await;
     let (state, current) = watch::channel(("first-token", KEY));

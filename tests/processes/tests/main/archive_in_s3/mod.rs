@@ -92,7 +92,7 @@ async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
 }
 
 /// Archivers, two at a time, and the store are killed under load. The archive has all operations once, and any of them can be restored.
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
     let cluster = Cluster::start(Options::quick().of(3)).await;
     let directory = cluster.directory().join("s3");
@@ -144,7 +144,7 @@ async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
 }
 
 /// A bucket without room, and a store that does not answer, delay the archive. Nothing is lost.
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn archiver_waits_for_a_full_or_stopped_store() {
     let volume = Volume::mount(8);
     let cluster = Cluster::start(Options::quick().of(1)).await;
@@ -173,7 +173,7 @@ async fn archiver_waits_for_a_full_or_stopped_store() {
     assert_eq!(verified["operations"], 21, "{verified}");
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn refusals_of_s3_say_what_to_do() {
     let (cluster, s3) = start().await;
     submit(&cluster, 3).await;
@@ -215,7 +215,7 @@ async fn refusals_of_s3_say_what_to_do() {
     }
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn certificate_of_s3_is_verified() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let certificates = Certificates::create(&cluster.directory().join("tls"));
@@ -233,7 +233,7 @@ async fn certificate_of_s3_is_verified() {
     archived.expect(0, &[]);
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn corrupt_objects_in_s3_are_named_and_not_restored() {
     let (cluster, s3) = start().await;
     for _ in 0..3 {
@@ -273,7 +273,7 @@ async fn corrupt_objects_in_s3_are_named_and_not_restored() {
 }
 
 /// Old objects are deleted while the archive grows. Everything that `list` offers can be restored.
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn old_objects_in_s3_are_deleted() {
     let (cluster, s3) = start().await;
     let flags = [
@@ -336,7 +336,7 @@ async fn raftctl_and_its_alias_contain_the_client_for_s3() {
     }
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn lost_responses_do_not_end_a_single_run() {
     let (cluster, s3) = start().await;
     let proxy = servers::unreliable_proxy(s3.port()).await;

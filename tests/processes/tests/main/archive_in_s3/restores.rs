@@ -27,22 +27,22 @@ const NODES: u32 = 3;
 const KILLS: u32 = 8;
 const RESTORES: u32 = 2;
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn log_prints_nothing_again() {
     check("log_prints_nothing_again", "log").await;
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn http_posts_nothing_again() {
     check("http_posts_nothing_again", "http").await;
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn exec_runs_nothing_again() {
     check("exec_runs_nothing_again", "exec").await;
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn state_machine_has_its_original_state() {
     check("state_machine_has_its_original_state", "state-machine").await;
 }

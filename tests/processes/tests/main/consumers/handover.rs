@@ -169,6 +169,7 @@ async fn leases_survive_a_stop_only_once_level_5_is_raised() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn leader_whose_replicator_is_dead_or_hangs_hands_over() {
     let mut cluster = Cluster::start(three_members()).await;
     Consumer::at(&cluster, 1, NAME).create(settings()).await;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{Consumer, append_all, indexes};
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn missing_operations_are_read_from_another_member_and_never_skipped() {
     let options = Options::with_timings("2s..3s", "100ms").of(3);
     let mut cluster = Cluster::start(options.with_node_flags(&["--snapshot-every-operations", "10"])).await;

@@ -143,6 +143,7 @@ async fn a_former_leader_does_not_report_operations_as_parked_that_the_next_has_
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_former_leader_does_not_report_a_drop_that_was_never_committed() {
     let (mut cluster, directory) = start(3, "--execute-on leader --on-failure park").await;
     for line in ["--subject a bad", "--subject b worse"] {

@@ -118,6 +118,7 @@ impl Stage {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_drop_and_a_retry_that_are_never_committed_deliver_nothing() {
     let mut stage = Stage::start("park").await;
     for (subject, data) in [("a", "bad-a"), ("a", "later"), ("b", "bad-b")] {
@@ -141,6 +142,7 @@ async fn a_drop_and_a_retry_that_are_never_committed_deliver_nothing() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn a_skip_that_is_never_committed_delivers_nothing() {
     let mut stage = Stage::start("stop").await;
     stage.at(1, "submit --subject a bad").await.expect(0, &[]);

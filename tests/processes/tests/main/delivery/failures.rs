@@ -115,6 +115,7 @@ async fn replace(cluster: &mut Cluster, node: u32) {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn two_bad_subjects_of_a_thousand_are_parked_and_survive_kills_and_replacements() {
     let mut endpoint = Endpoint::new();
     let options = endpoint.options("--parallel 16 --attempt-timeout 500ms --park-after 2");

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use processes::cluster::{Cluster, Options};
-use processes::{binaries, events, process};
+use processes::{events, process};
 use raftlog_client::NewOperation;
 use serde_json::{Value, json};
 use test_support::requirements;
@@ -40,13 +40,7 @@ const OPERATIONS: [(&str, &str, &str, &[u8]); 3] = [
 
 /// The directory into which `.ci/tools.sh` installs the libraries.
 pub(crate) fn installed(directory: &str) -> PathBuf {
-    let path = binaries::workspace().join("target/ci/webhooks").join(directory);
-    if !path.join("cloudevents").is_dir() {
-        requirements::skip(
-            "the libraries of CloudEvents and Standard Webhooks are missing: run .ci/run tools",
-        );
-    }
-    path
+    requirements::installed(&format!("webhook_libraries/{directory}"))
 }
 
 /// Returns the requests for the operations under the old secret, both, and the new; and what the scripts should find in them.

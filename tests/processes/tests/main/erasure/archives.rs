@@ -287,7 +287,7 @@ async fn wait_for_failing_gauges(cluster: &Cluster, value: u8) {
     }
 }
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
     let cluster = Cluster::start(erasable(1)).await;
     let server = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;

@@ -25,6 +25,7 @@ const CAP_BYTES: u64 = 640 << 20;
 const POST: &str = "POST /v1/operations HTTP/1.1\r\nHost: localhost\r\n";
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displace_nobody() {
     if raise_descriptor_limit() < 16 * CONNECTIONS {
         requirements::skip("the limit of open files is below 16,384");
@@ -108,7 +109,14 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     }
     assert_eq!(http1.get("/v1/operations/3").await.body.len(), 1 << 20);
     assert!(metric(&cluster, leader, "raftlog_node_http_evictions_total").await > 0);
-    assert!(stalled[0].until("\n").await.is_err(), "it has made room");
+    // The responses get their memory in any order, so any of them may have been aborted.
+    let mut unread = stalled.iter_mut();
+    loop {
+        let response = unread.next().expect("a stalled response has made room");
+        if response.until("\n").await.is_err() {
+            break;
+        }
+    }
     assert_growth("stalled readers", 340);
 
     assert_eq!(rest(slow_headers).await.unwrap(), "");

@@ -17,6 +17,7 @@ use crate::consumers::Consumer;
 use crate::delivery::append;
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn an_endpoint_that_is_down_gets_only_probes_and_no_outage_loses_anything() {
     let is_up = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&is_up);

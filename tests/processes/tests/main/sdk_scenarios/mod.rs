@@ -71,7 +71,7 @@ async fn blocking_python_workers_follow_the_scenarios_with_the_newest_grpcio() {
     consumers::play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 fn the_typescript_sdk_follows_the_scenarios_in_node_and_in_a_browser() {
     requirements::binary("chromium");
     let mut command = typescript::command("all");
@@ -91,7 +91,7 @@ async fn typescript_workers_follow_the_scenarios() {
     consumers::play(Built::typescript(&[])).await;
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn typescript_workers_follow_the_scenarios_in_a_browser() {
     requirements::binary("chromium");
     let port = test_support::port::reserve().to_string();

@@ -12,9 +12,9 @@ use raftlog_proto::v1::{self, AppendRequest, LoggedOperation, SubmissionOutcome}
 use raftlog_proto::{error, reason};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio_stream::wrappers::TcpListenerStream;
 use tonic::codegen::BoxStream;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 use tonic::{Code, Request, Response, Status};
 
 /// The size of the result of an operation whose data begins with `large`.
@@ -121,7 +121,7 @@ impl Cluster {
                 .add_service(OperationsServer::new(node.clone()))
                 .add_service(ConsumersServer::new(node.clone()))
                 .add_service(OperationLogServer::new(node));
-            tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+            tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true))));
         }
         (cluster, addresses)
     }

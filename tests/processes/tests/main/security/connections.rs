@@ -93,6 +93,7 @@ async fn a_thousand_stalled_handshakes_displace_no_member() {
 
 /// The same with ports that allow only 64 connections.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn stalled_handshakes_stay_within_the_limit_of_a_port() {
     let prlimit = requirements::binary("prlimit");
     let directory = tempfile::tempdir().expect("a temporary directory");

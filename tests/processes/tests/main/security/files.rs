@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use super::start;
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn expired_renewal_is_reported_and_not_used() {
     let (cluster, certificates, _directory) = start("{peers: require, clients: allow}").await;
     let before = cluster.status(1).await.expect("a status").certificate_expires;

@@ -73,6 +73,7 @@ async fn mistakes_in_operations_and_timers_are_named() {
 }
 
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn mistakes_in_storage_and_snapshots_are_named() {
     expect_all(&[
         ("stored position-apart", "position"),

@@ -1,6 +1,6 @@
 //! Libraries that read event streams and lines, each in its own way.
 
-use super::{installed, run_in};
+use super::run_in;
 use processes::cluster::{Cluster, Options};
 use std::fs;
 use test_support::requirements;
@@ -8,7 +8,7 @@ use test_support::requirements;
 #[test_support::test]
 async fn event_sources_of_npm_miss_nothing_if_they_reconnect_before_the_first_operation() {
     let node = requirements::binary("node");
-    let modules = installed("node_modules");
+    let modules = requirements::installed("http_libraries/node_modules");
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
@@ -20,7 +20,7 @@ async fn event_sources_of_npm_miss_nothing_if_they_reconnect_before_the_first_op
 
 #[test_support::test]
 async fn python_reads_any_text_as_it_was_sent() {
-    let python = installed("python/bin/python");
+    let python = requirements::installed("http_libraries/python/bin/python");
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let node = format!("http://{}", cluster.address(1));
     run_in(

@@ -8,9 +8,8 @@ mod pages;
 
 use processes::cluster::Cluster;
 use processes::process::{self, Finished};
-use processes::{binaries, events, manual};
-use std::path::{Path, PathBuf};
-use test_support::requirements;
+use processes::{events, manual};
+use std::path::Path;
 
 /// The address of the first node in the examples.
 const NODE: &str = "http://localhost:5001";
@@ -26,7 +25,7 @@ fn example(language: &str, word: &str) -> String {
 async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
     let [directory, tool] = [directory, tool].map(|path| path.to_str().unwrap());
     let all = [&["-c", r#"cd "$0" && exec "$@""#, directory, tool], arguments].concat();
-    let finished = process::run(Path::new("/bin/sh"), &all, b"").await;
+    let finished = process::run_tool(Path::new("/bin/sh"), &all).await;
     assert_eq!(
         finished.code,
         0,
@@ -35,15 +34,6 @@ async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
         finished.stderr.join("\n")
     );
     finished
-}
-
-/// A path among the clients that `.ci/tools.sh` installs. Without it, the test is skipped.
-fn installed(name: &str) -> PathBuf {
-    let path = binaries::workspace().join("target/ci/http-libraries").join(name);
-    if !path.exists() {
-        requirements::skip(&format!("{} is missing: run .ci/run tools", path.display()));
-    }
-    path
 }
 
 /// The data of all operations, read by gRPC.

@@ -1,6 +1,6 @@
 //! Tools that know only the OpenAPI document.
 
-use super::{NODE, example, installed, log, run_in};
+use super::{NODE, example, log, run_in};
 use processes::cluster::{Cluster, Options};
 use processes::{http, seed};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 /// Generates a client into `client`, from the document of a new cluster. Returns the cluster and its URL.
 async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (Cluster, String) {
     let java = requirements::binary("java");
-    let generator = installed("openapi-generator-cli.jar");
+    let generator = requirements::installed("openapi_generator/openapi-generator-cli.jar");
     let cluster = Cluster::start(Options::with_default_timings().of(1)).await;
     let document = http::get(cluster.port(1), "/openapi.json").await.unwrap();
     fs::write(directory.join("openapi.json"), document.body).unwrap();
@@ -35,7 +35,7 @@ async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (Cluster,
     (cluster, url)
 }
 
-#[test_support::test]
+#[test_support::test(Java)]
 async fn a_generated_go_client_submits_and_reads() {
     let go = requirements::binary("go");
     let temporary = tempfile::tempdir().unwrap();
@@ -50,10 +50,11 @@ async fn a_generated_go_client_submits_and_reads() {
     assert_eq!(run_in(directory, &go, &["run", ".", &url]).await.text(), PRINTED);
 }
 
-/// Runs a class with the Java client of a library of the generator, and returns what it prints. `jars` has the client's dependencies.
-async fn run_java(library: &str, jars: &str, class: &str, source: &str) -> String {
+/// Runs a class with the Java client of a library of the generator, and returns what it prints.
+async fn run_java(library: &str, class: &str, source: &str) -> String {
     let [javac, java] = ["javac", "java"].map(requirements::binary);
-    let classes = format!("{}/*:classes", installed(jars).display());
+    let jars = requirements::installed(&format!("openapi_generator/{library}/jars"));
+    let classes = format!("{}/*:classes", jars.display());
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     let (_cluster, url) = generate(directory, "java", &["--library", library]).await;
@@ -75,15 +76,15 @@ async fn run_java(library: &str, jars: &str, class: &str, source: &str) -> Strin
     printed.text()
 }
 
-#[test_support::test]
+#[test_support::test(Java)]
 async fn a_generated_java_client_submits_and_reads() {
-    let printed = run_java("okhttp-gson", "jars", "Generated", include_str!("Generated.java")).await;
+    let printed = run_java("okhttp-gson", "Generated", include_str!("Generated.java")).await;
     assert_eq!(printed, PRINTED);
 }
 
-#[test_support::test]
+#[test_support::test(Java)]
 async fn a_generated_spring_client_appends_declares_and_consumes() {
-    let printed = run_java("restclient", "spring-jars", "Spring", include_str!("Spring.java")).await;
+    let printed = run_java("restclient", "Spring", include_str!("Spring.java")).await;
     let expected = [
         "appended 1 2",
         "refused 412",

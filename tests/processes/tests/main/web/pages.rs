@@ -73,7 +73,7 @@ async fn chat(client: Client, stop: Arc<AtomicBool>) {
     }
 }
 
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn an_event_source_behind_nginx_misses_and_repeats_nothing() {
     requirements::binary("nginx");
     let mut browser = Browser::start().await;
@@ -141,7 +141,7 @@ async fn try_everything(browser: &mut Browser, node: &str) -> Value {
 }
 
 /// Browsers speak HTTP/2, which gRPC needs, only with TLS. So the node accepts connections with and without it.
-#[test_support::test]
+#[test_support::test(Browser)]
 async fn only_a_page_of_a_listed_origin_submits_and_reads() {
     requirements::binary("nginx");
     let curl = requirements::binary("curl");

@@ -1,9 +1,5 @@
 //! Measures how much time leases save. Two clusters run on the same hosts, with some milliseconds between nodes. One
 //! cluster reads with leases, and the other asks a majority for every read. Queries alternate between them.
-//!
-//! This is a separate test binary, because its threads are in another network namespace.
-
-#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
 
 use processes::api;
 use processes::binaries;
@@ -71,6 +67,7 @@ impl Times {
 
 #[test_support::test]
 fn a_lease_saves_a_round_trip() {
+    let _turn = crate::take_turn();
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
     let network = Network::make(NODES, DISK_MEBIBYTES);
@@ -115,5 +112,3 @@ async fn measure(mut network: Network) {
         assert!(round > lease + DELAY, "{round:?} by round, {lease:?} by lease");
     }
 }
-
-test_support::main!();
