@@ -11,6 +11,7 @@ The directory PASSES has a file for each part that has passed, with the digest o
 import hashlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -144,6 +145,8 @@ def print_table(
 
 
 def main() -> None:
+    # A reader such as head may leave early.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     parts = read_parts()
     # The base is the seed too, so a change that is corrected after a failure meets the same parts again.
     base = base_commit()
