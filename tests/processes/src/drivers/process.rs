@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::oneshot;
 
 /// The calls without an answer, by `id`; `None` once the process has ended.
@@ -27,12 +27,16 @@ impl Running {
         command
             .arg(addresses)
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let started = command.kill_on_drop(true).spawn();
         let mut process = started.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
         let waiting = Arc::new(Mutex::new(Some(BTreeMap::new())));
         let output = process.stdout.take().expect("it is piped");
         tokio::spawn(distribute(output, Arc::clone(&waiting)));
+        // Node.js makes its stderr non-blocking. If that were the pipe of the tests, their writes would fail whenever it is full.
+        let errors = process.stderr.take().expect("it is piped");
+        tokio::spawn(relay_stderr(errors));
         Self {
             input: process.stdin.take().expect("it is piped").into(),
             waiting,
@@ -71,4 +75,11 @@ async fn distribute(output: ChildStdout, waiting: Waiting) {
         let _ = caller.send(answer);
     }
     *waiting.lock().expect("nothing panics with it") = None;
+}
+
+async fn relay_stderr(errors: ChildStderr) {
+    let mut lines = BufReader::new(errors).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        eprintln!("{}", String::from_utf8_lossy(&line));
+    }
 }
