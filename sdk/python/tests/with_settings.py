@@ -22,6 +22,8 @@ import raftlog
 ADDRESS = sys.argv.pop(1)
 METRICS = sys.argv.pop(1)
 PATIENCE = 40
+# A process gets this time to print its stacks.
+STACKS_TIME = 2
 REQUESTS = 4
 
 
@@ -46,9 +48,30 @@ def python(*arguments: str, files: Sequence[int] = (), **variables: str) -> Iter
                 print(process.stdout.read(), file=sys.stderr)
 
 
+def with_descendants(pid: int) -> Iterator[int]:
+    yield pid
+    for status in Path("/proc").glob("[0-9]*/status"):
+        with contextlib.suppress(OSError):
+            if f"\nPPid:\t{pid}\n" in status.read_text(errors="replace"):
+                yield from with_descendants(int(status.parent.name))
+
+
+def output_with_stacks(process: subprocess.Popen[str]) -> str:
+    """Has a script and its forks print their stacks, one after the other, and kills them."""
+    for pid in list(with_descendants(process.pid)):
+        with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
+            os.kill(pid, signal.SIGUSR1)
+            return process.communicate(timeout=STACKS_TIME)[0]
+    os.killpg(process.pid, signal.SIGKILL)
+    return process.communicate()[0]
+
+
 class SettingTests(unittest.TestCase):
     def output(self, process: subprocess.Popen[str]) -> str:
-        output, _ = process.communicate(timeout=PATIENCE)
+        try:
+            output, _ = process.communicate(timeout=PATIENCE)
+        except subprocess.TimeoutExpired:
+            self.fail(f"it hangs:\n{output_with_stacks(process)}")
         self.assertEqual(process.returncode, 0, output)
         self.assertNotRegex(output, "Traceback|never awaited|never retrieved|was destroyed|SIG[A-Z]+")
         return output

@@ -6,7 +6,6 @@ import asyncio
 import functools
 import importlib
 import inspect
-import sys
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -15,6 +14,7 @@ import grpc
 
 from ._channel import CANCELLED, GRPC_VERSION, Metadata, Options, Status
 from ._clock import grpc_timeout, monotonic, wall_time
+from ._gevent import has_gevent, uncounted
 from ._loop import Loop, Result, post, resolve
 from ._thread_loop import Signal
 
@@ -31,11 +31,6 @@ PAUSE_MIN = 0.01
 POLL_TIME = 0.001
 # The default size of gevent's pool of threads, which also resolves names.
 GEVENT_THREADS = 10
-
-
-def has_gevent() -> bool:
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
 class Worker:
@@ -63,7 +58,8 @@ class PlainChannel:
         if has_gevent():
             importlib.import_module("grpc.experimental.gevent").init_gevent()
         self.loop = loop
-        self._channel = grpc.secure_channel(target, tls, options) if tls else grpc.insecure_channel(target, options)
+        with uncounted():
+            self._channel = grpc.secure_channel(target, tls, options) if tls else grpc.insecure_channel(target, options)
         self._idle: list[Worker] = []
         # For each job in progress, what is set at its end, its method and its worker.
         self._jobs: dict[threading.Event, tuple[str, Worker]] = {}
@@ -78,9 +74,7 @@ class PlainChannel:
         if self._is_closed:
             return False
         # The public way to the state is `subscribe`, whose thread polls for ever, and which no fork survives.
-        core: Any = self._channel
-        while not hasattr(core, "check_connectivity_state"):
-            core = core._channel
+        core = _core_of(self._channel)
         if NEEDS_POLLING and not self._jobs and monotonic() > self._polled_at + PAUSE_MIN:
             core.watch_connectivity_state(READY, wall_time() + POLL_TIME)
             self._polled_at = monotonic()
@@ -96,7 +90,7 @@ class PlainChannel:
         except RuntimeError:
             # gRPC could not start its thread for streams. Its `close` would block the loop until that has run.
             self._is_closed = True
-            self.run("", self._channel.close)
+            self.run("", functools.partial(_close, self._channel))
             raise
 
     def run(self, method: str, work: Callable[[], Result]) -> asyncio.Future[Result | Status]:
@@ -140,7 +134,7 @@ class PlainChannel:
     def close_now(self) -> None:
         if not self._is_closed:
             self._is_closed = True
-            self._channel.close()
+            _close(self._channel)
         self._clean_up()
 
     def abandon(self) -> None:
@@ -159,6 +153,21 @@ class PlainChannel:
 
     async def close(self) -> None:
         self.close_now()
+
+
+def _core_of(channel: Any) -> Any:
+    """The channel of gRPC's core, inside of all wrappers."""
+    while not hasattr(channel, "check_connectivity_state"):
+        channel = channel._channel
+    return channel
+
+
+def _close(channel: grpc.Channel) -> None:
+    if has_gevent():
+        # This part waits for the streams to end, while other greenlets run.
+        _core_of(channel).close(CANCELLED.code.value[0], CANCELLED.message)
+    with uncounted():
+        channel.close()
 
 
 def _start_stream(channel: Any, method: str, request: bytes, metadata: Metadata) -> Any:

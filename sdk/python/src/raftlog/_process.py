@@ -20,8 +20,9 @@ import grpc
 from . import _aio_channel, _plain_channel
 from ._channel import Channel, Options
 from ._clock import monotonic
+from ._gevent import has_gevent, uncounted
 from ._loop import Loop, post
-from ._plain_channel import PlainChannel, has_gevent
+from ._plain_channel import PlainChannel
 from ._thread_loop import Signal, ThreadLoop
 
 APPEND = "/raftlog.v1.Operations/Append"
@@ -71,7 +72,8 @@ def thread_loop() -> ThreadLoop:
 
 def open_channel(loop: Loop, target: str, tls: grpc.ChannelCredentials | None, options: Options) -> Channel:
     if os.getpid() not in _anchors:
-        _anchors[os.getpid()] = grpc.insecure_channel(target)
+        with uncounted():
+            _anchors[os.getpid()] = grpc.insecure_channel(target)
         if hasattr(os, "register_at_fork"):
             # Hooks run in reverse order. gRPC may just have added one that stops threads which `_pause` needs.
             os.register_at_fork(before=_before_fork)

@@ -9,6 +9,7 @@ if "gevent" in sys.argv[1]:
 import asyncio
 import atexit
 import contextlib
+import faulthandler
 import gc
 import multiprocessing
 import os
@@ -141,8 +142,16 @@ def fork_with_an_open_async_client() -> None:
 
 
 def gevent() -> None:
+    def append_and_leave_grpc() -> int:
+        index = append()
+        pool = importlib.import_module("gevent").get_hub().threadpool
+        # A fork could find a lock taken by a thread that stays inside of gRPC.
+        wait_until(lambda: len(pool) == 0)
+        return index
+
+    first = append_and_leave_grpc()
     # More connections than gevent's pool has threads.
-    watches = [raftlog.Client(ADDRESS, timeout=30).watch(SUBJECT) for _ in range(12)]
+    watches = [raftlog.Client(ADDRESS, timeout=30).watch(SUBJECT, from_index=first + 1) for _ in range(12)]
     with ThreadPoolExecutor(64) as greenlets:
         waiting = [greenlets.submit(next, watch) for watch in watches]
         wait_until(lambda: watchers() >= len(watches))
@@ -154,8 +163,8 @@ def gevent() -> None:
     with check.assertRaises(timeout), timeout(0.05):
         next(client.watch("silent"))
     append_in_a_new_loop()
-    in_fork(append)
-    expect_operations(52)
+    in_fork(append_and_leave_grpc)
+    expect_operations(53)
 
 
 def gevent_with_loops() -> None:
@@ -354,5 +363,14 @@ def process_pool() -> None:
     check.assertEqual(queues, [(raftlog.QueueState.QUEUE_STATE_PARKED, "no stamp for 7")])
 
 
+def print_greenlets(*_: object) -> None:
+    if "gevent" in sys.modules:
+        lines = importlib.import_module("gevent.util").format_run_info(thread_stacks=False)
+        print(*lines, sep="\n", file=sys.stderr, flush=True)
+
+
 if __name__ == "__main__":
+    # The test sends this signal after a hang. Forks inherit both handlers. The second also works if Python is blocked.
+    signal.signal(signal.SIGUSR1, print_greenlets)
+    faulthandler.register(signal.SIGUSR1, chain=True)
     globals()[sys.argv[1]]()
