@@ -6,7 +6,7 @@ use test_support::requirements;
 
 use super::{URL, json, restore, start, submit, wait_for};
 
-#[test_support::test]
+#[test_support::test(ObjectStore)]
 async fn jumps_of_the_clock_leave_a_complete_archive() {
     let library = requirements::faketime();
     let (cluster, s3) = start().await;
