@@ -9,10 +9,15 @@ use tokio::task::JoinSet;
 const CALLERS: u64 = 64;
 const EACH: u64 = 60;
 
+/// On a busy host, the retries of so many callers delay heartbeats by more than the usual election timeout of tests.
+async fn start() -> Cluster {
+    Cluster::start(Options::with_timings("1500ms..2500ms", "100ms").of(3)).await
+}
+
 /// Every operation is appended once, however often leaders are killed, and its caller gets its index.
 #[test_support::test]
 async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = start().await;
     let client = cluster.client(ClientOptions::default());
     let mut callers = JoinSet::new();
     for caller in 0..CALLERS {
@@ -71,7 +76,7 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
 /// A repeated append that was not recognized would fail at its own condition, or be in the log twice.
 #[test_support::test]
 async fn concurrent_appends_with_conditions_survive_the_death_of_their_leader() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = start().await;
     let client = cluster.client(ClientOptions::default());
     let (progress, mut appended) = tokio::sync::watch::channel(0);
     let mut callers = JoinSet::new();
