@@ -147,16 +147,22 @@ impl Shared {
 
     fn add(&self, operations: &[Operation]) {
         let mut parts = self.parts_mut();
+        let had_subjects = parts.head.has_subjects();
         for operation in operations {
             parts.head.add(operation);
         }
-        if parts.head.is_full(self.limits) {
+        // No table is written until an operation has a subject.
+        let has_first_subject = !had_subjects && parts.head.has_subjects();
+        let is_full = parts.head.is_full(self.limits);
+        if is_full {
             let next = Table::after(parts.head.last);
             let full = std::mem::replace(&mut parts.head, next);
             if parts.unwritten() < UNWRITTEN_MAX {
                 parts.insert(Part::Table(Arc::new(full)));
             }
-            drop(parts);
+        }
+        drop(parts);
+        if is_full || has_first_subject {
             self.announce();
         }
     }

@@ -464,3 +464,20 @@ fn a_gap_is_filled_from_its_end() {
         assert_eq!(answer.unwrap().last_indexes, [None]);
     });
 }
+
+#[test]
+fn the_first_subject_has_earlier_tables_written() {
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let mut log = History {
+        delay: Duration::from_millis(10),
+        ..History::default()
+    };
+    append(&mut log.operations, "", random);
+    let directory = tempfile::tempdir().unwrap();
+    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+        process.settled().await;
+        process.commit(&["first".to_owned()], random);
+        process.settled().await;
+        assert_eq!(paths(directory.path()).len(), 1);
+    });
+}
