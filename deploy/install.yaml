@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0-dev
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -4723,7 +4723,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0-dev
   name: raftconsumers.raftlog.io
 spec:
   group: raftlog.io
@@ -6648,7 +6648,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters, raftconsumers]
@@ -6722,7 +6722,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -6739,7 +6739,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 # Whoever writes one of these runs pods with the Secrets of its namespace, and by a RaftConsumer with any of its ServiceAccounts. So these
 # rules are only for roles that may write Deployments.
@@ -6761,7 +6761,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -6783,7 +6783,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -6804,7 +6804,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -6825,7 +6825,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0-dev"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -6840,7 +6840,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.4.0
+        app.kubernetes.io/version: 0.5.0-dev
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -6855,13 +6855,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.4.0"
+          image: "raft-operator:0.5.0-dev"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.4.0
-            - --default-replicator-image=raft-replicator:0.4.0
+            - --default-node-image=raft-node:0.5.0-dev
+            - --default-replicator-image=raft-replicator:0.5.0-dev
             - --certificates=true
             - --log-format=plain
           env:

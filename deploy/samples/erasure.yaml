@@ -32,7 +32,7 @@ spec:
           containers:
             - name: erase
               # Use the image in status.images.node of the RaftCluster.
-              image: raft-node:0.4.0
+              image: raft-node:0.5.0-dev
               # The Job ends once the erasure is committed. The alert RaftErasureUnfinished reports a member that does not carry it out.
               command: [/raftctl, erase, --prefix=visits/, --before=30d, --yes]
               env:
