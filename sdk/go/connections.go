@@ -279,7 +279,9 @@ func (l link) failure(ctx context.Context, err error) *failure {
 		f.class = temporary
 	}
 	isOfNode := f.class != refused && f.class != decided && f.class != forgotten && f.reason != ReasonBackpressure && f.reason != ReasonNotExecuted
-	if isOfNode && ctx.Err() == nil && time.Since(l.since) >= refusedConnectionAgeMin {
+	// Only a new handshake asks the application's tls.Config for a renewed certificate.
+	needsHandshake := f.reason == ReasonUnauthenticated
+	if (isOfNode || needsHandshake) && ctx.Err() == nil && time.Since(l.since) >= refusedConnectionAgeMin {
 		l.pool.mu.Lock()
 		defer l.pool.mu.Unlock()
 		if l.pool.current[l.address] == l.connection {

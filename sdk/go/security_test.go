@@ -7,12 +7,14 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -92,6 +94,23 @@ func TestCertificatesAndTokensFollowTheirFiles(t *testing.T) {
 		equal(t, submitter(client), "cn:ada")
 		install("bob", "key")
 		testcluster.Eventually(t, "the new certificate", func() bool { return submitter(client) == "cn:bob" })
+	})
+	t.Run("certificate of a callback", func(t *testing.T) {
+		var current atomic.Pointer[tls.Certificate]
+		install := func(name string) {
+			pair := must(tls.LoadX509KeyPair(path(name+".crt"), path(name+".key")))
+			current.Store(&pair)
+		}
+		install("eve")
+		get := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current.Load(), nil }
+		client := connect(t, address, trust, WithTLS(&tls.Config{GetClientCertificate: get}))
+		_, err := client.Read(ctx, Selection{})
+		fails(t, err, ReasonUnauthenticated, NotAppended)
+		install("ada")
+		testcluster.Eventually(t, "the new certificate", func() bool {
+			_, err := client.Read(ctx, Selection{})
+			return err == nil
+		})
 	})
 	t.Run("token", func(t *testing.T) {
 		expired := tokens.token("checkout", -time.Hour)

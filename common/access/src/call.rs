@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::request::Parts;
 use http::{HeaderMap, Method, Uri, header};
 use raftlog_net::listener::{Caller, Channel};
+use raftlog_time::UnixMicros;
 use raftlog_tls::{Modes, Presented};
 
 use crate::forwarded::{self, FORWARDED_BY};
@@ -14,6 +15,7 @@ use crate::limits::Limits;
 use crate::method::name;
 use crate::reader::Reader;
 use crate::table::{self, Gets};
+use crate::token::VerifiedToken;
 
 /// A call, as far as its permission depends on it.
 pub(crate) struct Call {
@@ -23,8 +25,8 @@ pub(crate) struct Call {
     pub(crate) is_forwarded: bool,
     /// The client's identity, as the forwarding node reports it.
     forwarded: Option<Identity>,
-    /// The identity that a valid token shows, and the audience of the token.
-    pub(crate) by_token: Option<(Identity, String)>,
+    /// The token with which the call was admitted.
+    pub(crate) by_token: Option<VerifiedToken>,
     /// The call has a token. It may be for a proxy.
     has_token: bool,
     /// The request of the HTTP API that stands for the call.
@@ -82,6 +84,13 @@ impl Call {
         if let Some(caller) = &self.caller {
             caller.close();
         }
+    }
+
+    /// When the first of the client's certificate and token expires. For a forwarded call, the forwarding node watches that.
+    pub(crate) fn expiry(&self) -> Option<UnixMicros> {
+        let of_certificate = self.caller.as_ref().and_then(Caller::certificate_expiry);
+        let of_token = self.by_token.as_ref().map(|token| token.expiry);
+        of_certificate.into_iter().chain(of_token).min()
     }
 
     fn channel(&self) -> Option<Channel> {
@@ -160,7 +169,7 @@ impl Call {
                 None => Identity::Member,
             }),
             (Presented::Rejected(why), _) => Err(Unidentified::ClientRejected(why.clone())),
-            (_, Some((identity, _))) => Ok(identity.clone()),
+            (_, Some(token)) => Ok(token.identity.clone()),
             (Presented::Client(names), None) => Identity::of_certificate(names),
             (Presented::Nothing, None) => Ok(Identity::Anonymous),
         }

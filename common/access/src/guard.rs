@@ -10,6 +10,7 @@ use std::{fs, io};
 use http::HeaderMap;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_process::clock;
 use raftlog_proto::{error, reason};
 use raftlog_tls::secrets::shown_path;
 use raftlog_tls::{Changes, Mode, Security, Settings, TlsError, saved};
@@ -24,11 +25,11 @@ use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::method::{Needs, is_read, needs};
 use crate::reader::Reader;
-use crate::refusals::{forbidden, unauthenticated};
+use crate::refusals::{expired, forbidden, unauthenticated};
 use crate::rules::{AccessFile, Denied, Granted, InvalidRules, Permission, Rules, TokenSettings};
 use crate::session_owners::SessionOwners;
 use crate::table::Gets;
-use crate::token::{KeySource, Refusal};
+use crate::token::{KeySource, Refusal, VerifiedToken};
 
 /// How often files are looked at. A change is in force within 10 s.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -339,8 +340,8 @@ impl Guard {
     /// Checks a call. Returns the identity of its client, or the status with which the call is refused.
     pub(crate) async fn authorize(&self, call: &mut Call, headers: &HeaderMap) -> Result<Identity, Status> {
         let checked = match self.read_token(call, headers).await {
-            Ok(identity) => {
-                call.by_token = identity;
+            Ok(token) => {
+                call.by_token = token;
                 self.check(call).map(|(identity, limits)| {
                     call.reader = is_read(&call.path)
                         .then(|| Reader::new(identity.as_client(call.from()), limits.clone()));
@@ -362,11 +363,7 @@ impl Guard {
     }
 
     /// The identity that a token shows, if tokens are accepted. Otherwise a token may be for a proxy.
-    async fn read_token(
-        &self,
-        call: &Call,
-        headers: &HeaderMap,
-    ) -> Result<Option<(Identity, String)>, Refusal> {
+    async fn read_token(&self, call: &Call, headers: &HeaderMap) -> Result<Option<VerifiedToken>, Refusal> {
         match needs(&call.path) {
             // The token can only add to the status, so one that is not accepted counts as none.
             Needs::Nothing if self.hides_operations_from(None) && call.gets() == Gets::PublicStatus => {
@@ -379,11 +376,7 @@ impl Guard {
         }
     }
 
-    async fn verify_token(
-        &self,
-        call: &Call,
-        headers: &HeaderMap,
-    ) -> Result<Option<(Identity, String)>, Refusal> {
+    async fn verify_token(&self, call: &Call, headers: &HeaderMap) -> Result<Option<VerifiedToken>, Refusal> {
         let access = Arc::clone(&self.shared.access.borrow());
         let Some((tokens, token)) = access.tokens.as_ref().zip(bearer_token(headers)) else {
             return Ok(None);
@@ -394,12 +387,10 @@ impl Guard {
                     .to_owned(),
             ));
         }
-        let audience = &tokens.audience;
-        let identity = self.shared.keys.verify(token, audience).await?;
-        Ok(Some((identity, audience.clone())))
+        self.shared.keys.verify(token, &tokens.audience).await.map(Some)
     }
 
-    /// Checks a call that is in progress, after a change of the rules.
+    /// Checks a call that is in progress, after a change of the rules or the expiry of its credentials.
     pub(crate) fn check_again(&self, call: &Call) -> Result<(), Status> {
         let (_, Some(now)) = self.check(call)? else {
             return Ok(());
@@ -422,12 +413,15 @@ impl Guard {
 
     /// Checks a call by the rules in force. Returns its client, and the limits that its service has to apply.
     fn check(&self, call: &Call) -> Result<(Identity, Option<Arc<Limits>>), Status> {
+        if call.expiry().is_some_and(|expiry| expiry <= clock::wall()) {
+            return Err(expired(&call.path));
+        }
         let modes = self.shared.security.current().modes;
         if let Some(why) = call.by_unknown_member() {
             return Err(error::status(Code::Unavailable, reason::NO_LEADER, why));
         }
         let access = Arc::clone(&self.shared.access.borrow());
-        if let Some((_, audience)) = &call.by_token
+        if let Some(VerifiedToken { audience, .. }) = &call.by_token
             && !access.accepts_tokens_for(audience)
         {
             return Err(unauthenticated(&format!(

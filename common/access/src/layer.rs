@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Frame, SizeHint};
 use raftlog_net::listener::Caller;
+use raftlog_process::clock;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tonic::Status;
@@ -159,10 +160,13 @@ pub(crate) async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -
     )
 }
 
-/// Waits until the rules do not allow the call any more.
+/// Waits until the rules do not allow the call any more, or its credentials have expired.
 pub(crate) async fn revocation(guard: &Guard, call: &Call, mut changed: Changed) -> Status {
     loop {
-        guard.changed(&mut changed).await;
+        tokio::select! {
+            () = guard.changed(&mut changed) => {}
+            () = clock::wait_for_wall(call.expiry()) => {}
+        }
         if let Err(status) = guard.check_again(call) {
             return status;
         }

@@ -73,6 +73,11 @@ pub(crate) fn is_stream(path: &str) -> bool {
     methods.contains(&name(path))
 }
 
+/// Whether a method appends operations for as long as its stream is open.
+pub(crate) fn is_submit_stream(path: &str) -> bool {
+    path == "/raftlog.v1.Operations/SubmitStream"
+}
+
 /// Whether a method belongs to the service that reads operations.
 pub(crate) fn is_read(path: &str) -> bool {
     path.starts_with("/raftlog.v1.OperationLog/")

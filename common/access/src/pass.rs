@@ -92,7 +92,7 @@ impl Pass {
         }
     }
 
-    /// Waits until the rules do not allow the request any more.
+    /// Waits until the rules do not allow the request any more, or its credentials have expired.
     pub async fn revoked(&self) -> Status {
         match &self.0 {
             Some(it) => revocation(&it.guard, &it.call, it.changed.clone()).await,

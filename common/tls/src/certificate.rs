@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -80,6 +81,17 @@ pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusiv
     let certificate = parse(certificate)?;
     let validity = certificate.validity();
     Ok(validity.not_before.timestamp()..=validity.not_after.timestamp())
+}
+
+/// The first moment after `verified_at` at which a certificate of the chain is no longer valid, as the time since 1970. Certificates that had
+/// expired before do not count, because the verification cannot have used them.
+pub fn chain_expiry(chain: &[CertificateDer<'_>], verified_at: UnixTime) -> Option<Duration> {
+    let last_valid_second = chain
+        .iter()
+        .filter_map(|link| u64::try_from(*validity(link).ok()?.end()).ok())
+        .filter(|&end| end >= verified_at.as_secs())
+        .min()?;
+    Some(Duration::from_secs(last_valid_second + 1))
 }
 
 /// A time in the unit of [`validity`].

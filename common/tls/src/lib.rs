@@ -32,7 +32,7 @@ mod verifier;
 mod version;
 pub mod web;
 
-pub use certificate::{Names, fingerprint, sha256};
+pub use certificate::{Names, chain_expiry, fingerprint, sha256};
 pub use client::{Client, Connector, Stream};
 pub use error::{PemError, TlsError};
 pub use files::{ca_certificates, key_pair};

@@ -236,6 +236,22 @@ mod tests {
     }
 
     #[test]
+    fn chain_expires_with_its_first_certificate_that_was_valid() {
+        let now = SystemTime::now();
+        let day = Duration::from_hours(24);
+        let clients = Signer::create("clients", now).unwrap();
+        let trust = Trust::new(None, Some(&[certificate(&clients.pair().certificate)])).unwrap();
+        let [late, soon, expired] =
+            [now, now - day, now - VALIDITY - day].map(|at| chain(&clients, Purpose::Client, at));
+        let all = [late, soon.clone(), expired].concat();
+        let expiry = crate::chain_expiry(&all, UnixTime::now()).unwrap();
+        let identify_at = |time| trust.identify(&soon, UnixTime::since_unix_epoch(time));
+        let just_before = expiry.saturating_sub(Duration::from_millis(1));
+        assert!(matches!(identify_at(just_before), Presented::Client(_)));
+        assert!(matches!(identify_at(expiry), Presented::Rejected(_)));
+    }
+
+    #[test]
     fn clients_and_members_have_different_authorities() {
         let now = SystemTime::now();
         let peers = Signer::create("peers", now).unwrap();

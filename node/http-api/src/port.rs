@@ -65,6 +65,7 @@ impl Api {
         let caller = connection.connect_info();
         let lacks_chunks = Arc::new(AtomicBool::new(false));
         let service = service_fn({
+            let caller = caller.clone();
             let lacks_chunks = Arc::clone(&lacks_chunks);
             move |mut request: Request<Incoming>| {
                 lacks_chunks.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
@@ -77,6 +78,8 @@ impl Api {
             let mut serving = pin!(
                 http1::Builder::new()
                     .timer(connection.request_timer())
+                    // In the client's pool, this connection would still fail after a renewal.
+                    .keep_alive(!caller.channel().has_rejected_certificate())
                     .max_buf_size(HEADER_BYTES_MAX)
                     .max_header_size(HEADER_BYTES_MAX)
                     .serve_connection(TokioIo::new(&mut connection), service)
@@ -84,7 +87,7 @@ impl Api {
             tokio::select! {
                 biased;
                 served = serving.as_mut() => served,
-                () = drain.cancelled() => {
+                () = caller.wait_for_drain(&drain) => {
                     serving.as_mut().graceful_shutdown();
                     serving.await
                 }

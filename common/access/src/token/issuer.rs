@@ -1,12 +1,14 @@
 //! The check of a token. Pure.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
+use raftlog_time::UnixMicros;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -47,6 +49,15 @@ pub(crate) struct Issuer {
     /// The previous name of the issuer, and the time until which that name is accepted.
     former: Option<(String, u64)>,
     keys: HashMap<String, (Algorithm, DecodingKey)>,
+}
+
+/// The claims of a token that was accepted.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct VerifiedToken {
+    pub(crate) identity: Identity,
+    pub(crate) audience: String,
+    /// From this time on, the token is refused.
+    pub(crate) expiry: UnixMicros,
 }
 
 /// Why a token is not accepted.
@@ -93,8 +104,8 @@ impl Issuer {
         self
     }
 
-    /// The ServiceAccount of a token for `audience`. `now` is in seconds since 1970.
-    pub(crate) fn verify(&self, token: &str, audience: &str, now: u64) -> Result<Identity, Failure> {
+    /// Checks a token for `audience`. `now` is in seconds since 1970.
+    pub(crate) fn verify(&self, token: &str, audience: &str, now: u64) -> Result<VerifiedToken, Failure> {
         let invalid = |why: &str| Failure::Invalid(format!("the token is refused: {why}"));
         if token.len() > TOKEN_BYTES_MAX {
             return Err(invalid("it is longer than 16 KiB"));
@@ -122,7 +133,8 @@ impl Issuer {
                 _ => invalid(&explain(&error, audience)),
             })?
             .claims;
-        if claims.exp.saturating_add(LEEWAY_SECONDS) <= now {
+        let expiry = claims.exp.saturating_add(LEEWAY_SECONDS);
+        if expiry <= now {
             return Err(invalid("it has expired: read it again from its file"));
         }
         if claims
@@ -136,7 +148,11 @@ impl Issuer {
             .strip_prefix(SERVICE_ACCOUNT)
             .and_then(|account| account.split_once(':'));
         let (namespace, name) = account.ok_or_else(|| invalid("it does not belong to a ServiceAccount"))?;
-        Ok(Identity::ServiceAccount(format!("{namespace}/{name}")))
+        Ok(VerifiedToken {
+            identity: Identity::ServiceAccount(format!("{namespace}/{name}")),
+            audience: audience.to_owned(),
+            expiry: UnixMicros(0) + Duration::from_secs(expiry),
+        })
     }
 }
 
@@ -234,11 +250,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn token_shows_a_service_account() {
+    fn token_shows_a_service_account_until_its_expiry() {
         let (key, published) = key("a");
         let token = sign(&key, "a", &claims());
-        let identity = Issuer::new(&published).verify(&token, AUDIENCE, NOW);
-        assert_eq!(identity, Ok(Identity::ServiceAccount("shop/checkout".to_owned())));
+        let issuer = Issuer::new(&published);
+        let verified = issuer.verify(&token, AUDIENCE, NOW).unwrap();
+        assert_eq!(
+            verified.identity,
+            Identity::ServiceAccount("shop/checkout".to_owned())
+        );
+        let expiry = verified.expiry.since_1970().as_secs();
+        assert!(issuer.verify(&token, AUDIENCE, expiry - 1).is_ok());
+        assert!(issuer.verify(&token, AUDIENCE, expiry).is_err());
     }
 
     #[test]

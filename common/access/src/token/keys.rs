@@ -12,8 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::ApiServer;
-use super::issuer::{Failure, Issuer, Published};
-use crate::identity::Identity;
+use super::issuer::{Failure, Issuer, Published, VerifiedToken};
 
 /// Calls make this process fetch keys at most this often.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -64,7 +63,7 @@ enum Fetch {
 }
 
 impl Known {
-    fn verify(&self, token: &str, audience: &str) -> Result<Identity, Failure> {
+    fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, Failure> {
         let issuer = self.issuer.as_ref().ok_or(Failure::UnknownKey)?;
         issuer.verify(token, audience, now())
     }
@@ -92,8 +91,8 @@ impl KeySource {
         }
     }
 
-    /// The ServiceAccount of a token for `audience`. If its signing key or issuer is unknown, waits for new keys.
-    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<Identity, Refusal> {
+    /// Checks a token for `audience`. If its signing key or issuer is unknown, waits for new keys.
+    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, Refusal> {
         let arrived = Instant::now();
         let mut known = self.known.borrow().clone();
         let mut verified = known.verify(token, audience);
@@ -301,7 +300,7 @@ mod tests {
     }
 
     /// The first answer that is not temporary, as a client that retries gets it.
-    async fn verdict(source: &KeySource, token: &str) -> Result<Identity, Refusal> {
+    async fn verdict(source: &KeySource, token: &str) -> Result<VerifiedToken, Refusal> {
         let retrying = async {
             loop {
                 match source.verify(token, AUDIENCE).await {
@@ -323,7 +322,10 @@ mod tests {
         store(&file, &published).unwrap();
         let token = token(&signing, "a", &published.issuer, now());
         let verified = KeySource::new(file).verify(&token, AUDIENCE).await;
-        assert_eq!(verified, Ok(Identity::ServiceAccount("shop/checkout".to_owned())));
+        assert_eq!(
+            verified.unwrap().identity,
+            crate::Identity::ServiceAccount("shop/checkout".to_owned())
+        );
     }
 
     #[tokio::test]

@@ -7,4 +7,5 @@ mod fetch;
 mod issuer;
 mod keys;
 
+pub(crate) use issuer::VerifiedToken;
 pub(crate) use keys::{KeySource, Refusal};

@@ -11,11 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use raftlog_process::clock;
+use raftlog_time::UnixMicros;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::{Extensions, Request, Status};
 
@@ -39,7 +42,7 @@ pub(super) const TRIAL_MAX: Duration = Duration::from_secs(3);
 /// An accepted connection, which has a slot at its port until it is dropped.
 pub struct Connection {
     transport: Transport,
-    /// Ends when other TLS settings are in force. A port without TLS has none.
+    /// Ends when the connection has to be judged again. A port without TLS has none.
     replaced: Option<Replaced>,
     /// The timeout for the greeting or for headers, while they are unfinished.
     silence: Option<Pin<Box<Sleep>>>,
@@ -264,6 +267,11 @@ impl Connection {
                     // A member keeps its slot, although its first call may take a while to arrive.
                     self.caller.identify();
                 }
+                if has_shaken_hands && secured.certificate_expiry().is_some() {
+                    self.replaced = Some(secured.replaced());
+                    // Its timer starts when it is polled.
+                    context.waker().wake_by_ref();
+                }
                 if has_shaken_hands && self.serves_http1 {
                     self.silence = None;
                     self.idle = Some(Idle::new(SILENCE_MAX));
@@ -332,6 +340,20 @@ impl Caller {
             .secured
             .as_ref()
             .map_or(Channel::Plaintext, Secured::channel)
+    }
+
+    /// When the accepted certificate of a client expires. The connection is closed a few seconds later. Members have no such limit, so
+    /// that a missed renewal does not stop a running cluster.
+    pub fn certificate_expiry(&self) -> Option<UnixMicros> {
+        self.slot.secured.as_ref()?.certificate_expiry()
+    }
+
+    /// Waits until the connection should take no new calls: the server drains, or the client's certificate has expired, and only a new
+    /// handshake can show a renewed one. Call this after the handshake.
+    pub async fn wait_for_drain(&self, drain: &CancellationToken) {
+        drain
+            .run_until_cancelled(clock::wait_for_wall(self.certificate_expiry()))
+            .await;
     }
 
     /// Closes the connection. Only a port that may use TLS supports this.

@@ -2,13 +2,19 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
-use raftlog_tls::{Audience, Presented, Security, Settings};
+use raftlog_process::clock;
+use raftlog_time::UnixMicros;
+use raftlog_tls::{Audience, Presented, Security, Settings, chain_expiry};
 use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
 use super::transport::Shown;
+
+/// A connection stays this long after its client's certificate has expired, so that its calls can end with a response.
+const EXPIRY_GRACE: Duration = Duration::from_secs(4);
 
 /// How a call has reached this server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +23,13 @@ pub enum Channel {
     Plaintext,
     /// With TLS. The client has shown this certificate.
     Tls(Arc<Presented>),
+}
+
+impl Channel {
+    /// Whether the client has shown a certificate that is not accepted.
+    pub fn has_rejected_certificate(&self) -> bool {
+        matches!(self, Self::Tls(presented) if matches!(**presented, Presented::Rejected(_)))
+    }
 }
 
 /// The TLS settings of a port.
@@ -38,6 +51,8 @@ pub(super) struct Secured {
     pub(super) shown: Shown,
     /// The verification result of the client's certificate, and the settings by which it was judged.
     judged: Mutex<Option<(Arc<Settings>, Arc<Presented>)>>,
+    /// When the chain in `shown` expires.
+    expiry: OnceLock<Option<UnixMicros>>,
     /// Cancelled to close the connection.
     closing: CancellationToken,
 }
@@ -48,6 +63,7 @@ impl Secured {
             port,
             shown: Shown::default(),
             judged: Mutex::default(),
+            expiry: OnceLock::new(),
             closing: CancellationToken::new(),
         }
     }
@@ -66,10 +82,12 @@ impl Secured {
     pub(super) fn replaced(&self) -> Replaced {
         let replaced = self.port.security.current().replaced();
         let closing = self.closing.clone().cancelled_owned();
-        Box::pin(async {
+        let deadline = self.deadline();
+        Box::pin(async move {
             tokio::select! {
                 () = replaced => {}
                 () = closing => {}
+                () = clock::wait_for_wall(deadline) => {}
             }
         })
     }
@@ -90,6 +108,22 @@ impl Secured {
         Channel::Tls(presented)
     }
 
+    /// See [`Caller::certificate_expiry`](super::Caller::certificate_expiry).
+    pub(super) fn certificate_expiry(&self) -> Option<UnixMicros> {
+        let (chain, at) = self.shown.get()?;
+        if !matches!(self.channel(), Channel::Tls(presented) if matches!(*presented, Presented::Client(_))) {
+            return None;
+        }
+        *self
+            .expiry
+            .get_or_init(|| Some(UnixMicros(0) + chain_expiry(chain, *at)?))
+    }
+
+    /// When the connection is closed at the latest.
+    fn deadline(&self) -> Option<UnixMicros> {
+        Some(self.certificate_expiry()? + EXPIRY_GRACE)
+    }
+
     pub(super) fn close(&self) {
         self.closing.cancel();
     }
@@ -99,18 +133,16 @@ impl Secured {
         matches!(self.channel(), Channel::Tls(presented) if *presented == Presented::Member)
     }
 
-    /// Whether the settings in force allow the connection to stay. Its certificate may have expired since the handshake.
+    /// Whether the settings in force and the client's certificate allow the connection to stay.
     pub(super) fn may_stay(&self) -> bool {
-        if self.closing.is_cancelled() {
+        if self.closing.is_cancelled() || self.deadline().is_some_and(|deadline| deadline <= clock::wall()) {
             return false;
         }
         let modes = self.port.security.current().modes;
         let audience = self.port.audience;
         match self.channel() {
             Channel::Plaintext => modes.accept_plaintext(audience),
-            Channel::Tls(presented) => {
-                modes.accept_tls(audience) && !matches!(*presented, Presented::Rejected(_))
-            }
+            tls @ Channel::Tls(_) => modes.accept_tls(audience) && !tls.has_rejected_certificate(),
         }
     }
 }

@@ -104,7 +104,7 @@ where
     };
     let mut periods = interval_at(Instant::now() + PERIOD, PERIOD);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut drained = pin!(drain.cancelled());
+    let mut drained = pin!(caller.wait_for_drain(&drain));
     let mut is_draining = false;
     let mut accepted = 0;
     poll_fn(|context| {

@@ -3,6 +3,7 @@
 mod connections;
 mod consumers;
 mod deliver;
+mod expiry;
 mod files;
 mod http_api;
 mod one_address;
