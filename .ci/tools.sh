@@ -13,6 +13,7 @@ step_debian_packages() {
     python3-{cryptography,grpcio,psycopg,venv,pip,setuptools,wheel,yaml} protobuf-compiler{,-grpc} shellcheck dpkg-dev faketime \
     curl jq openssl valgrind xz-utils
   postgresql_package
+  debian_packages pgbouncer
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
 }

@@ -13,9 +13,9 @@ import raftlog
 
 def place(db: Database, number: str, customer: str) -> None:
     with db.transaction():
-        db.execute("INSERT INTO checkouts VALUES (%s, %s)", [number, customer])
+        db.execute("INSERT INTO shop.checkouts VALUES (%s, %s)", [number, customer])
         row = [f"orders/{number}", "placed", json.dumps({"customer": customer})]
-        db.execute("INSERT INTO outbox (subject, type, data) VALUES (%s, %s, %s)", row)
+        db.execute("INSERT INTO shop.outbox (subject, type, data) VALUES (%s, %s, %s)", row)
 
 
 MARKER = "relays/outbox"
@@ -28,8 +28,8 @@ def relay(client: raftlog.Client, db: Database) -> bool:
     for last in history.operations:
         if last.erased:
             raise ValueError(f"marker {last.index} of {MARKER} was erased: replace it, see docs/guides/outbox.md")
-        db.execute("DELETE FROM outbox WHERE id = ANY(%s::uuid[])", [json.loads(last.data)])
-    oldest = "SELECT id::text, subject, type, data FROM outbox ORDER BY position LIMIT %s"
+        db.execute("DELETE FROM shop.outbox WHERE id = ANY(%s::uuid[])", [json.loads(last.data)])
+    oldest = "SELECT id::text, subject, type, data FROM shop.outbox ORDER BY position LIMIT %s"
     rows = db.execute(oldest, [BATCH_ROWS]).fetchall()
     if not rows:
         return False

@@ -5,7 +5,7 @@ The table always has the effects of exactly the operations up to the stored toke
 
 import time
 
-from database import Database
+from database import Database, transaction_in
 from psycopg import sql
 
 import raftlog
@@ -13,14 +13,15 @@ import raftlog
 POLL_SECONDS = 0.2
 
 
-def project(client: raftlog.Client, db: Database) -> None:
+def project(client: raftlog.Client, db: Database, version: str) -> None:
     """Follows the log until another copy moves the position."""
-    [(token,)] = db.execute("SELECT token FROM progress")
+    with transaction_in(db, version):
+        [(token,)] = db.execute("SELECT token FROM progress")
     move = "UPDATE progress SET token = %s, last_index = greatest(last_index, %s) WHERE token = %s"
     with client.watch("$erase", prefixes="orders/", resume_token=token or None) as watch:
         for batch in watch.batches():
             last_index = batch.operations[-1].index if batch.operations else 0
-            with db.transaction():
+            with transaction_in(db, version):
                 if db.execute(move, [batch.resume_token, last_index, token]).rowcount == 0:
                     return
                 for operation in batch.operations:

@@ -1,6 +1,11 @@
 -- The tables of a version of the projection. Each version has a schema of its own.
 
-CREATE TABLE progress AS SELECT ''::text AS token, 0::bigint AS last_index;
+CREATE TABLE progress (
+    token      text NOT NULL,
+    last_index bigint NOT NULL,
+    only_row   boolean PRIMARY KEY DEFAULT true CHECK (only_row)
+);
+INSERT INTO progress VALUES ('', 0);
 CREATE TABLE orders (
     subject      text PRIMARY KEY,
     placed_index bigint NOT NULL,

@@ -1,8 +1,8 @@
 -- The tables of the checkout, the outbox and the reminders.
 
-CREATE TABLE checkouts (id text PRIMARY KEY, customer text NOT NULL);
+CREATE TABLE shop.checkouts (id text PRIMARY KEY, customer text NOT NULL);
 
-CREATE TABLE outbox (
+CREATE TABLE shop.outbox (
     id       uuid PRIMARY KEY DEFAULT gen_random_uuid(),
     position bigint GENERATED ALWAYS AS IDENTITY UNIQUE,
     subject  text NOT NULL CHECK (subject ~ '^orders/[!-~]{1,200}$'),
@@ -10,10 +10,10 @@ CREATE TABLE outbox (
     data     text NOT NULL CHECK (octet_length(data) BETWEEN 1 AND 4096) CHECK (data::jsonb IS NOT NULL)
 );
 
-CREATE TABLE reminders (
+CREATE TABLE shop.reminders (
     subject   text,
     set_index bigint,
     due       timestamptz NOT NULL,
     PRIMARY KEY (subject, set_index)
 );
-CREATE INDEX reminders_by_due ON reminders (due);
+CREATE INDEX reminders_by_due ON shop.reminders (due);

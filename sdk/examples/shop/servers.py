@@ -23,6 +23,16 @@ POLL_SECONDS = 0.2
 REPLICATOR = 10
 NODE_HTTP = 20
 REPLICATOR_HTTP = 30
+# It resets the session after each transaction, so a recipe that relies on its session fails at once, and not by chance.
+PGBOUNCER_SETTINGS = """
+[databases]
+postgres = host={directory} user=shop
+[pgbouncer]
+unix_socket_dir = {directory}
+auth_type = any
+pool_mode = transaction
+server_reset_query_always = 1
+"""
 
 Found = TypeVar("Found")
 
@@ -36,8 +46,8 @@ def eventually(what: str, find: Callable[[], Found | None]) -> Found:
 
 
 @contextlib.contextmanager
-def postgres(binaries: Path) -> Iterator[str]:
-    """Runs an empty PostgreSQL that listens only in a private directory. Yields how to connect to it."""
+def postgres(binaries: Path, pgbouncer: Path) -> Iterator[str]:
+    """Runs an empty PostgreSQL that publishes all tables, and PgBouncer, in a private directory. Yields its URL."""
     # TMPDIR may be too long for a socket, or closed to another user.
     with tempfile.TemporaryDirectory(prefix="shop-", dir="/tmp") as directory:
         options: dict[str, Any] = {"cwd": directory, "env": {}, "stdout": subprocess.DEVNULL}
@@ -49,20 +59,36 @@ def postgres(binaries: Path) -> Iterator[str]:
         flags = ["-D", "data", "--username=shop", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
         subprocess.run([binaries / "initdb", *flags], check=True, **options)
         flags = ["-D", "data", "-k", directory, "--listen_addresses=", "--fsync=off", "--log_min_messages=fatal"]
-        url = f"host={directory} port=5432 user=shop dbname=postgres"
-        with subprocess.Popen([binaries / "postgres", *flags], **options) as server:
+        Path(directory, "pgbouncer.ini").write_text(PGBOUNCER_SETTINGS.format(directory=directory))
+        Path(directory, "pgbouncer.ini").chmod(0o644)
+        direct = f"host={directory} port=5432 user=shop dbname=postgres"
+        pooled = f"host={directory} port=6432 user=shop dbname=postgres"
+        with (
+            database_server([binaries / "postgres", *flags, "--wal_level=logical"], direct, options, signal.SIGQUIT),
+            # A shell's background job ignores SIGQUIT, and PgBouncer inherits that.
+            database_server([pgbouncer, "--quiet", "pgbouncer.ini"], pooled, options, signal.SIGKILL),
+        ):
+            with psycopg.connect(direct) as db:
+                db.execute("CREATE PUBLICATION everything FOR ALL TABLES")
+            yield pooled
 
-            def accepts() -> bool:
-                assert server.poll() is None, "PostgreSQL has ended"
-                with contextlib.suppress(psycopg.OperationalError), psycopg.connect(url):
-                    return True
-                return False
 
-            try:
-                eventually("PostgreSQL to start", accepts)
-                yield url
-            finally:
-                server.send_signal(signal.SIGQUIT)
+@contextlib.contextmanager
+def database_server(command: list[str | Path], url: str, options: dict[str, Any], stop: int) -> Iterator[None]:
+    """Runs a server, and waits until it accepts connections. The signal `stop` ends it."""
+    with subprocess.Popen(command, **options) as server:
+
+        def accepts() -> bool:
+            assert server.poll() is None, f"{command} has ended"
+            with contextlib.suppress(psycopg.OperationalError), psycopg.connect(url):
+                return True
+            return False
+
+        try:
+            eventually(f"{command} to start", accepts)
+            yield
+        finally:
+            server.send_signal(stop)
 
 
 class Process:

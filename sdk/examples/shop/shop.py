@@ -69,7 +69,7 @@ def run(client: raftlog.Client, arguments: argparse.Namespace) -> None:
             consume(client, "timeouts", settings, partial(timeouts.cancel_if_unpaid, client))
         case _:
             with database.connect(arguments.database) as db:
-                database.use_schema(db, "shop", "schema.sql")
+                database.create_schema(db, "shop", "schema.sql")
                 run_with_database(client, db, arguments)
 
 
@@ -78,12 +78,12 @@ def run_with_database(client: raftlog.Client, db: database.Database, arguments: 
         case "place":
             outbox.place(db, arguments.number, arguments.customer)
         case "publish":
-            database.use_schema(db, arguments.version, "projection.sql")
+            database.create_schema(db, arguments.version, "projection.sql")
             projection.publish(client, db, arguments.version)
         case "project":
-            database.use_schema(db, arguments.version, "projection.sql")
+            database.create_schema(db, arguments.version, "projection.sql")
             while True:
-                projection.project(client, db)
+                projection.project(client, db, arguments.version)
                 time.sleep(STANDBY_SECONDS)
         case "relay":
             poll(partial(outbox.relay, client, db))

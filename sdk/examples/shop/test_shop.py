@@ -1,6 +1,6 @@
-"""Runs the recipes against PostgreSQL and a cluster.
+"""Runs the recipes against a cluster, and a PostgreSQL with logical replication behind PgBouncer.
 
-Usage: test_shop.py DIRECTORY_OF_RAFT_NODE DIRECTORY_OF_INITDB BASE_PORT [TEST...]
+Usage: test_shop.py DIRECTORY_OF_RAFT_NODE DIRECTORY_OF_INITDB PGBOUNCER BASE_PORT [TEST...]
 """
 
 import contextlib
@@ -80,7 +80,7 @@ class ShopTest(unittest.TestCase):
 
     def connect(self) -> database.Database:
         db = self.cleanup.enter_context(database.connect(self.database_url))
-        database.use_schema(db, "shop", "schema.sql")
+        database.create_schema(db, "shop", "schema.sql")
         return db
 
     def command(self, words: str) -> list[str]:
@@ -156,10 +156,10 @@ class Races(ShopTest):
             outbox.place(self.db, "early", "bob")
             outbox.relay(self.client, self.db)
         # A crash between append and delete leaves this state too.
-        self.assertEqual(self.rows("SELECT count(*) FROM outbox"), [(2,)])
+        self.assertEqual(self.rows("SELECT count(*) FROM shop.outbox"), [(2,)])
         outbox.relay(self.overtaken_by(self.drain_outbox), slow)
         # The last marker must not delete a new row with an old number.
-        self.db.execute("TRUNCATE outbox RESTART IDENTITY")
+        self.db.execute("TRUNCATE shop.outbox RESTART IDENTITY")
         self.shop("place new cid")
         self.drain_outbox()
         self.assertEqual(self.kinds("orders/"), {f"orders/{name}": "placed" for name in ("early", "late", "new")})
@@ -168,24 +168,26 @@ class Races(ShopTest):
             outbox.place(self.db, "line\nbreak", "ann")
         for data in ("no JSON", json.dumps("\0")):
             with self.assertRaises(psycopg.DataError):
-                self.db.execute("INSERT INTO outbox (subject, type, data) VALUES ('orders/1', 'placed', %s)", [data])
+                self.db.execute(
+                    "INSERT INTO shop.outbox (subject, type, data) VALUES ('orders/1', 'placed', %s)", [data]
+                )
         self.erase(subjects=[outbox.MARKER])
         self.assertRaisesRegex(ValueError, "was erased", self.drain_outbox)
         self.client.append("[]", subject=outbox.MARKER)
         largest = "SELECT 'orders/' || repeat('x', 200), repeat('x', 64), repeat('1', 4096) FROM generate_series(1, %s)"
-        self.db.execute(f"INSERT INTO outbox (subject, type, data) {largest}", [outbox.BATCH_ROWS])
+        self.db.execute(f"INSERT INTO shop.outbox (subject, type, data) {largest}", [outbox.BATCH_ROWS])
         self.drain_outbox()
         self.assertEqual(len(self.client.read(prefixes="orders/x").operations), outbox.BATCH_ROWS)
 
     def test_a_projection_counts_once_after_a_failed_batch_and_beside_another_copy(self) -> None:
-        database.use_schema(self.db, "v1", "projection.sql")
+        database.create_schema(self.db, "v1", "projection.sql")
         self.client.append_all([event("orders/1", kind) for kind in ("placed", "paid", "shipped")])
-        other_copy = partial(projection.project, self.overtaken_by(lambda: None), self.db)
-        self.db.execute("ALTER TABLE orders ADD CONSTRAINT fault CHECK (state <> 'shipped')")
+        other_copy = partial(projection.project, self.overtaken_by(lambda: None), self.db, "v1")
+        self.db.execute("ALTER TABLE v1.orders ADD CONSTRAINT fault CHECK (state <> 'shipped')")
         self.assertRaises(psycopg.errors.CheckViolation, other_copy)
-        self.db.execute("ALTER TABLE orders DROP CONSTRAINT fault")
-        projection.project(self.overtaken_by(other_copy), self.db)
-        self.assertEqual(self.rows("SELECT state, events FROM orders"), [("shipped", 3)])
+        self.db.execute("ALTER TABLE v1.orders DROP CONSTRAINT fault")
+        projection.project(self.overtaken_by(other_copy), self.db, "v1")
+        self.assertEqual(self.rows("SELECT state, events FROM v1.orders"), [("shipped", 3)])
 
     def test_a_step_appends_once_and_is_not_repeated_after_an_erasure(self) -> None:
         paid = self.deliver(event("orders/1", "paid", amount=1))
@@ -261,7 +263,7 @@ class Kills(ShopTest):
                 excess = number % 2
                 outbox.place(self.db, str(number), "ann")
                 row = [order, json.dumps({"amount": partners.INSURED_AMOUNT_MAX + excess})]
-                self.db.execute("INSERT INTO outbox (subject, type, data) VALUES (%s, 'paid', %s)", row)
+                self.db.execute("INSERT INTO shop.outbox (subject, type, data) VALUES (%s, 'paid', %s)", row)
                 expected[order] = "placed paid rejected refunded" if excess else "placed paid shipped"
 
         for fault in (self.crash_and_double, self.cluster.kill_leader):
@@ -270,7 +272,7 @@ class Kills(ShopTest):
             self.wait_for_more("steps/", before)
             check_out(5)
             fault()
-        self.wait("an empty outbox", lambda: not self.rows("SELECT 1 FROM outbox LIMIT 1"))
+        self.wait("an empty outbox", lambda: not self.rows("SELECT 1 FROM shop.outbox LIMIT 1"))
         steps = sum(len(kinds.split()) - len(["placed", "paid"]) for kinds in expected.values())
         self.wait("all steps", lambda: len(self.client.read(prefixes="steps/").operations) >= steps)
         self.client.reset_consumer("refunds", "first")
@@ -309,7 +311,7 @@ class Kills(ShopTest):
             fault()
         self.wait("all to ring", lambda: count_rung() == len(near))
         self.wait_for_consumer("schedule")
-        self.wait("the deletions", lambda: self.rows("SELECT count(*) FROM reminders") == [(len(distant),)])
+        self.wait("the deletions", lambda: self.rows("SELECT count(*) FROM shop.reminders") == [(len(distant),)])
         expected = {each.subject: "set" for each in distant} | {each.subject: "set due" for each in near}
         self.assertEqual(self.kinds("reminders/"), expected)
 
@@ -357,10 +359,10 @@ class Kills(ShopTest):
 
 if __name__ == "__main__":
     match sys.argv:
-        case [program, binaries, postgres_binaries, base_port, *tests]:
+        case [program, binaries, postgres_binaries, pgbouncer, base_port, *tests]:
             ShopTest.binaries = Path(binaries)
             ShopTest.base_port = int(base_port)
-            with servers.postgres(Path(postgres_binaries)) as ShopTest.database_url:
+            with servers.postgres(Path(postgres_binaries), Path(pgbouncer)) as ShopTest.database_url:
                 unittest.main(argv=[program, *tests])
         case _:
             sys.exit(__doc__)

@@ -13,6 +13,8 @@ use test_support::requirements;
 
 /// The time for all tests together. Each of their waits has a shorter limit, and says what it waits for.
 const TIME_LIMIT: Duration = Duration::from_mins(15);
+/// On Debian, only root has this directory on PATH.
+const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
 
 /// Debian keeps the programs of each version of PostgreSQL in a directory that is not on PATH.
 fn postgres_directory() -> Option<PathBuf> {
@@ -33,6 +35,9 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let Some(postgres) = postgres_directory() else {
         requirements::skip("/usr/lib/postgresql has no server: install postgresql");
     };
+    if !Path::new(PGBOUNCER).is_file() {
+        requirements::skip("there is no PgBouncer: install pgbouncer");
+    }
     let servers = binaries::path("raft-node")
         .parent()
         .expect("a binary is in a directory");
@@ -41,6 +46,7 @@ async fn the_recipes_of_the_shop_are_exact_through_races_and_kills() {
     let mut command = python.command("sdk/examples/shop/test_shop.py");
     command.push(servers.display().to_string());
     command.push(postgres.display().to_string());
+    command.push(PGBOUNCER.to_owned());
     command.push(ports.at(0).to_string());
     command.push("--failfast".to_owned());
 
