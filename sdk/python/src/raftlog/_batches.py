@@ -6,6 +6,7 @@ Only its caller repeats a submission, so it is never sent after the caller has a
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import dataclasses
 import functools
 import itertools
@@ -79,9 +80,10 @@ class Session:
 class Submission:
     """A call of append."""
 
-    __slots__ = ("deadline", "is_sent", "message", "session", "size", "wait")
+    __slots__ = ("context", "deadline", "is_sent", "message", "session", "size", "wait")
 
     def __init__(self, message: messages.AppendSubmission, size: int, wait: bool, deadline: float) -> None:
+        self.context = contextvars.copy_context()
         self.message = message
         self.size = size
         self.wait = wait
@@ -252,11 +254,15 @@ class Queue:
             self._expire_at(max(earliest, now + EXPIRY_INTERVAL))
 
     def _start_if_needed(self) -> None:
+        while self._waiting and self._waiting[0][1].done():
+            self._waiting.popleft()
         if is_running(self._gathering) or not self._waiting or len(self._requests) >= REQUESTS_MAX:
             return
         quick = sum(not is_slow for is_slow in self._requests.values())
         if quick < PARTIAL_REQUESTS_MAX or len(self._waiting) >= SUBMISSIONS_MAX:
-            self._gathering = self._sender.cluster.connections.spawn(self._run())
+            # The request belongs in the trace of its first caller, also if the end of another request starts it.
+            first, _ = self._waiting[0]
+            self._gathering = first.context.run(self._sender.cluster.connections.spawn, self._run())
 
     async def _run(self) -> None:
         cluster = self._sender.cluster

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import functools
 import importlib
 import inspect
@@ -94,7 +95,8 @@ class PlainChannel:
             raise
 
     def run(self, method: str, work: Callable[[], Result]) -> asyncio.Future[Result | Status]:
-        """Runs a part of a call that blocks."""
+        """Runs a part of a call that blocks. Interceptors of gRPC, as for traces, see the current context."""
+        context = contextvars.copy_context()
         answer = self.loop.create_future()
         has_ended = threading.Event()
         worker = self._idle.pop() if self._idle else Worker()
@@ -102,7 +104,7 @@ class PlainChannel:
         def job() -> None:
             result: Result | Status
             try:
-                result = work()
+                result = context.run(work)
             except grpc.RpcError as error:
                 call: Any = error
                 result = Status.of(call.code(), call.details(), call.trailing_metadata())

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import heapq
 import logging
@@ -131,11 +132,12 @@ class ThreadLoop:
 
 
 class _Task(asyncio.Future[Result]):
-    """Runs a coroutine that awaits futures of its loop, or `asyncio.sleep(0)`."""
+    """Runs a coroutine that awaits futures of its loop, or `asyncio.sleep(0)`, in a copy of its creator's context."""
 
     def __init__(self, loop: ThreadLoop, work: Coroutine[Any, Any, Result]) -> None:
         super().__init__(loop=cast(asyncio.AbstractEventLoop, loop))
         self._work = work
+        self._context = contextvars.copy_context()
         self._awaited: asyncio.Future[Any] | None = None
         self._must_cancel = False
         loop.call_soon_threadsafe(self._step)
@@ -150,7 +152,10 @@ class _Task(asyncio.Future[Result]):
         self._must_cancel = False
         self._awaited = None
         try:
-            self._awaited = self._work.throw(asyncio.CancelledError()) if must_cancel else self._work.send(None)
+            if must_cancel:
+                self._awaited = self._context.run(self._work.throw, asyncio.CancelledError())
+            else:
+                self._awaited = self._context.run(self._work.send, None)
         except StopIteration as end:
             self.set_result(end.value)
         except asyncio.CancelledError:

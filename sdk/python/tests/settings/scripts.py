@@ -307,6 +307,28 @@ def opentelemetry() -> None:
     instrumentation.GrpcAioInstrumentorClient().instrument()
     use_both_clients()
     check.assertIn("/raftlog.v1.Operations/Append", [span.name for span in spans.get_finished_spans()])
+    tracer = provider.get_tracer("test")
+
+    def request(_: int) -> None:
+        with tracer.start_as_current_span("request"):
+            append()
+
+    async def async_request() -> None:
+        with tracer.start_as_current_span("request"):
+            # These do not fit into one call.
+            await async_client.append(b"x" * 60_000)
+
+    async def async_requests() -> None:
+        await asyncio.gather(*(async_request() for _ in range(20)))
+
+    spans.clear()
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(request, range(20)))
+    asyncio.run(async_requests())
+    requests = {span.context.trace_id for span in spans.get_finished_spans() if span.name == "request"}
+    calls = [span.context.trace_id for span in spans.get_finished_spans() if span.name.endswith("/Append")]
+    check.assertLessEqual(set(calls), requests)
+    check.assertCountEqual(calls, set(calls), "a request takes part in only one call")
 
 
 def frozen_time() -> None:
