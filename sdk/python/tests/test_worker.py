@@ -1,10 +1,13 @@
 """The parts of a worker that need no cluster."""
 
 import logging
+import socket
+import threading
 import unittest
 from datetime import timedelta
 from unittest import mock
 
+from raftlog import Client, RetryAfterError
 from raftlog._consumers import ConsumerSettings, declaration
 from raftlog._logger import LINES_PER_PERIOD, PERIOD, LimitedLog
 from raftlog._pace import ANSWER_BYTES_AT_FIRST, ANSWER_BYTES_MAX, Pace, Transfer
@@ -26,6 +29,25 @@ class WorkerTests(unittest.TestCase):
         self.assertEqual(pulled(timedelta(days=1, microseconds=1)), 86_400_001)
         for delay in (-0.0001, float("nan"), float("inf")):
             self.assertRaises(ValueError, pulled, delay)
+
+    def test_every_duration_may_be_a_timedelta(self) -> None:
+        def settings(time: float | timedelta) -> ConsumerSettings:
+            return ConsumerSettings(lease_timeout=time, backoff_min=time, backoff_max=time, attempt_timeout=time)
+
+        for seconds in (0, 0.0001, 86_400.5):
+            given = settings(timedelta(seconds=seconds))
+            self.assertEqual(declaration("a", given), declaration("a", settings(seconds)))
+        short = timedelta(milliseconds=20)
+        self.assertEqual(RetryAfterError(short, "later").delay_milliseconds, 20)
+        stop = threading.Event()
+        stop.set()
+        with (
+            socket.create_server(("127.0.0.1", 0)) as silent,
+            Client(f"127.0.0.1:{silent.getsockname()[1]}", timeout=short) as client,
+        ):
+            self.assertRaises(TimeoutError, client.read)
+            self.assertRaises(TimeoutError, client.append, "x", timeout=short)
+            client.consume("a", settings(short), print, stop=stop, drain=short)
 
     def test_leases_fit_the_speed_of_handlers(self) -> None:
         pace = Pace(64)

@@ -39,7 +39,7 @@ from ._machine import (
 )
 from ._server import serve
 from ._timers import Timers
-from ._types import Appended, Batch, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._types import Appended, Batch, Duration, History, ListedSubject, NewOperation, Operation, QueryAnswer, SubjectPage
 from .v1.consumers_pb2 import Consumer, Queue, QueueState, SubjectProgress, SubjectState
 
 __all__ = [
@@ -56,6 +56,7 @@ __all__ = [
     "ConsumerSettings",
     "Credentials",
     "Delivery",
+    "Duration",
     "EmitError",
     "EmittingStateMachine",
     "Error",

@@ -18,7 +18,7 @@ from ._logger import Logger
 from ._reader import Reader, read_request, watch_request
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._traces import Traces
-from ._types import Appended, Batch, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -28,8 +28,9 @@ class AsyncClient:
 
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
     enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
-    `https://`. `timeout` is the default time limit of a call in seconds, including its retries. `logger` gets the
-    warnings about outages, handlers and credentials, in place of the logger `raftlog`.
+    `https://`. `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
+    number of seconds or a `timedelta`. `logger` gets the warnings about outages, handlers and credentials, in place of
+    the logger `raftlog`.
 
     With `traces`, an append stores the current context of OpenTelemetry in the headers `traceparent` and `tracestate`,
     and a handler runs in the context of its operation.
@@ -42,7 +43,7 @@ class AsyncClient:
         addresses: str | Iterable[str],
         *,
         credentials: Credentials | None = None,
-        timeout: float = DEFAULT_TIMEOUT,
+        timeout: Duration = DEFAULT_TIMEOUT,
         logger: Logger | None = None,
         traces: bool = False,
     ) -> None:
@@ -69,7 +70,7 @@ class AsyncClient:
         unchanged_since: int | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Appended:
         """Appends an operation, as `append_all` does. `unchanged_since` is a condition on its subject."""
         return await self.append_all(
@@ -87,7 +88,7 @@ class AsyncClient:
         conditions: Mapping[str, int] | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Appended:
         """Appends up to 1,024 operations atomically, and at most once however often the client has to retry.
 
@@ -116,7 +117,7 @@ class AsyncClient:
         limit: int | None = None,
         last: int | None = None,
         stale: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> History:
         """Reads the operations that have one of the `subjects` or `prefixes` into memory; without either, all.
 
@@ -140,7 +141,7 @@ class AsyncClient:
         since: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Iterates over the operations that have one of the `subjects` or `prefixes`; without either, over all.
 
@@ -160,7 +161,7 @@ class AsyncClient:
         from_index: int = 1,
         to_index: int | None = None,
         with_operations: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> SubjectPage:
         """A page of up to 1,000 subjects that begin with `prefix`, in byte order, each with its latest operation.
 
@@ -172,7 +173,7 @@ class AsyncClient:
         request = _subjects.prepare(prefix, after, limit, from_index, to_index, with_operations)
         return await _subjects.page(self._cluster(), request, self._shared.limit(timeout))
 
-    async def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
+    async def query(self, query: bytes | str, *, stale: bool = False, timeout: Duration | None = None) -> QueryAnswer:
         """Queries the state machine. The answer reflects all operations acknowledged so far, unless `stale`."""
         loop = running_loop()
         request = _query.prepare(query, stale)
@@ -187,7 +188,7 @@ class AsyncClient:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
-        drain: float = 0.0,
+        drain: Duration = 0.0,
     ) -> None:
         """Declares a consumer, and calls `handler` for each of its operations, at least once.
 
@@ -210,26 +211,26 @@ class AsyncClient:
         await worker.run(running_loop())
 
     async def declare_consumer(
-        self, name: str, settings: ConsumerSettings, *, timeout: float | None = None
+        self, name: str, settings: ConsumerSettings, *, timeout: Duration | None = None
     ) -> Consumer:
         """Creates a consumer, or changes its settings. `consume` does this by itself."""
         return await _consumers.declare(
             self._cluster(), _consumers.declaration(name, settings), self._shared.limit(timeout)
         )
 
-    async def get_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    async def get_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """The settings and the status of a consumer. Fails with `NO_SUCH_CONSUMER` if there is none."""
         return await _consumers.get(self._cluster(), name, self._shared.limit(timeout))
 
-    async def list_consumers(self, *, timeout: float | None = None) -> list[Consumer]:
+    async def list_consumers(self, *, timeout: Duration | None = None) -> list[Consumer]:
         """The consumers that this client may view, by name."""
         return await _consumers.list_all(self._cluster(), self._shared.limit(timeout))
 
-    async def delete_consumer(self, name: str, *, timeout: float | None = None) -> None:
+    async def delete_consumer(self, name: str, *, timeout: Duration | None = None) -> None:
         """Deletes a consumer, which ends its workers."""
         await _consumers.delete(self._cluster(), name, self._shared.limit(timeout))
 
-    async def list_queues(self, name: str, *, failing: bool = False, timeout: float | None = None) -> list[Queue]:
+    async def list_queues(self, name: str, *, failing: bool = False, timeout: Duration | None = None) -> list[Queue]:
         """The open queues of a consumer, at most 10,000, by their next index.
 
         With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
@@ -242,7 +243,7 @@ class AsyncClient:
         subjects: str | Iterable[str] | None = None,
         *,
         force: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number.
 
@@ -251,7 +252,7 @@ class AsyncClient:
         return await _consumers.retry(self._cluster(), name, subjects, self._shared.limit(timeout), force=force)
 
     async def drop_operations(
-        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: float | None = None
+        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: Duration | None = None
     ) -> int:
         """Counts these operations as done, if each is the next of a queue that has failed. Returns their number.
 
@@ -259,26 +260,26 @@ class AsyncClient:
         """
         return await _consumers.drop(self._cluster(), name, indexes, self._shared.limit(timeout), force=force)
 
-    async def reset_consumer(self, name: str, start: Start, *, timeout: float | None = None) -> Consumer:
+    async def reset_consumer(self, name: str, start: Start, *, timeout: Duration | None = None) -> Consumer:
         """Sets a new start, as in `ConsumerSettings`, and forgets all queues and leases."""
         return await _consumers.reset(self._cluster(), name, start, self._shared.limit(timeout))
 
-    async def pause_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    async def pause_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
         return await _consumers.pause(self._cluster(), name, self._shared.limit(timeout))
 
-    async def resume_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    async def resume_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """Ends the pause of a consumer. A declaration does not end it."""
         return await _consumers.resume(self._cluster(), name, self._shared.limit(timeout))
 
-    async def redeliver(self, name: str, subject: str, from_index: int, *, timeout: float | None = None) -> int:
+    async def redeliver(self, name: str, subject: str, from_index: int, *, timeout: Duration | None = None) -> int:
         """Delivers the operations of a subject again from this index on, once a running lease has ended.
 
         Returns the number of changed queues: 1, or 0 if all these operations were still to be delivered.
         """
         return await _consumers.redeliver(self._cluster(), name, subject, from_index, self._shared.limit(timeout))
 
-    async def consumers_of_subject(self, subject: str, *, timeout: float | None = None) -> list[Consumer]:
+    async def consumers_of_subject(self, subject: str, *, timeout: Duration | None = None) -> list[Consumer]:
         """The consumers whose filter has this subject. The `queue` of each says how far it is with the subject."""
         return await _consumers.of_subject(self._cluster(), subject, self._shared.limit(timeout))
 

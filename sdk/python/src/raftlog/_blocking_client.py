@@ -20,7 +20,7 @@ from ._retry import TIMED_OUT
 from ._shared import DEFAULT_TIMEOUT, Shared
 from ._thread_loop import Signal, ThreadLoop
 from ._traces import Traces
-from ._types import Appended, Batch, History, NewOperation, Operation, QueryAnswer, SubjectPage
+from ._types import Appended, Batch, Duration, History, NewOperation, Operation, QueryAnswer, SubjectPage
 from ._worker import Stop, Worker
 from .v1.consumers_pb2 import Consumer, Queue
 
@@ -48,8 +48,9 @@ class Client:
 
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
     enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
-    `https://`. `timeout` is the default time limit of a call in seconds, including its retries. `logger` gets the
-    warnings about outages, handlers and credentials, in place of the logger `raftlog`.
+    `https://`. `timeout` is the default time limit of a call, including its retries. Like every duration, it is a
+    number of seconds or a `timedelta`. `logger` gets the warnings about outages, handlers and credentials, in place of
+    the logger `raftlog`.
 
     With `traces`, an append stores the current context of OpenTelemetry in the headers `traceparent` and `tracestate`,
     and a handler runs in the context of its operation.
@@ -63,7 +64,7 @@ class Client:
         addresses: str | Iterable[str],
         *,
         credentials: Credentials | None = None,
-        timeout: float = DEFAULT_TIMEOUT,
+        timeout: Duration = DEFAULT_TIMEOUT,
         logger: Logger | None = None,
         traces: bool = False,
     ) -> None:
@@ -125,7 +126,7 @@ class Client:
         unchanged_since: int | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Appended:
         """Appends an operation, see `AsyncClient.append_all`. `unchanged_since` is a condition on its subject."""
         return self.append_all(
@@ -143,7 +144,7 @@ class Client:
         conditions: Mapping[str, int] | None = None,
         idempotency_key: str | None = None,
         wait: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Appended:
         """Appends operations atomically and at most once, see `AsyncClient.append_all`."""
         message, size = _append.prepare(operations, conditions, idempotency_key)
@@ -165,7 +166,7 @@ class Client:
         limit: int | None = None,
         last: int | None = None,
         stale: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> History:
         """Reads operations into memory, see `AsyncClient.read`."""
         request = read_request(subjects, prefixes, from_index, since, to_index, limit, last, stale)
@@ -181,7 +182,7 @@ class Client:
         since: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Watch:
         """Iterates over operations and waits for new ones, see `AsyncClient.watch`."""
         request = watch_request(subjects, prefixes, from_index, since, resume_token, follow)
@@ -196,14 +197,14 @@ class Client:
         from_index: int = 1,
         to_index: int | None = None,
         with_operations: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> SubjectPage:
         """A page of the subjects, each with its latest operation, see `AsyncClient.subjects`."""
         request = _subjects.prepare(prefix, after, limit, from_index, to_index, with_operations)
         seconds = self._shared.limit(timeout)
         return self._run(lambda sender: _subjects.page(sender.cluster, request, seconds), seconds)
 
-    def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
+    def query(self, query: bytes | str, *, stale: bool = False, timeout: Duration | None = None) -> QueryAnswer:
         """Queries the state machine, see `AsyncClient.query`."""
         request = _query.prepare(query, stale)
         timeout = self._shared.limit(timeout)
@@ -219,7 +220,7 @@ class Client:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
-        drain: float = 0.0,
+        drain: Duration = 0.0,
     ) -> None:
         """Runs a worker of a consumer until `stop` is set or Ctrl-C, see `AsyncClient.consume`.
 
@@ -234,28 +235,28 @@ class Client:
             worker.is_idle.wait()
             raise
 
-    def declare_consumer(self, name: str, settings: ConsumerSettings, *, timeout: float | None = None) -> Consumer:
+    def declare_consumer(self, name: str, settings: ConsumerSettings, *, timeout: Duration | None = None) -> Consumer:
         """Creates a consumer, or changes its settings. `consume` does this by itself."""
         request = _consumers.declaration(name, settings)
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.declare(sender.cluster, request, limit), limit)
 
-    def get_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    def get_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """The settings and the status of a consumer. Fails with `NO_SUCH_CONSUMER` if there is none."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.get(sender.cluster, name, limit), limit)
 
-    def list_consumers(self, *, timeout: float | None = None) -> list[Consumer]:
+    def list_consumers(self, *, timeout: Duration | None = None) -> list[Consumer]:
         """The consumers that this client may view, by name."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.list_all(sender.cluster, limit), limit)
 
-    def delete_consumer(self, name: str, *, timeout: float | None = None) -> None:
+    def delete_consumer(self, name: str, *, timeout: Duration | None = None) -> None:
         """Deletes a consumer, which ends its workers."""
         limit = self._shared.limit(timeout)
         self._run(lambda sender: _consumers.delete(sender.cluster, name, limit), limit)
 
-    def list_queues(self, name: str, *, failing: bool = False, timeout: float | None = None) -> list[Queue]:
+    def list_queues(self, name: str, *, failing: bool = False, timeout: Duration | None = None) -> list[Queue]:
         """The open queues of a consumer, at most 10,000, by their next index.
 
         With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
@@ -269,7 +270,7 @@ class Client:
         subjects: str | Iterable[str] | None = None,
         *,
         force: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number.
 
@@ -279,7 +280,7 @@ class Client:
         return self._run(lambda sender: _consumers.retry(sender.cluster, name, subjects, limit, force=force), limit)
 
     def drop_operations(
-        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: float | None = None
+        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: Duration | None = None
     ) -> int:
         """Counts these operations as done, if each is the next of a queue that has failed. Returns their number.
 
@@ -288,22 +289,22 @@ class Client:
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.drop(sender.cluster, name, indexes, limit, force=force), limit)
 
-    def reset_consumer(self, name: str, start: Start, *, timeout: float | None = None) -> Consumer:
+    def reset_consumer(self, name: str, start: Start, *, timeout: Duration | None = None) -> Consumer:
         """Sets a new start, as in `ConsumerSettings`, and forgets all queues and leases."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.reset(sender.cluster, name, start, limit), limit)
 
-    def pause_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    def pause_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """Gives no new leases until `resume_consumer`. Running leases finish. It needs feature level 5."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.pause(sender.cluster, name, limit), limit)
 
-    def resume_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:
+    def resume_consumer(self, name: str, *, timeout: Duration | None = None) -> Consumer:
         """Ends the pause of a consumer. A declaration does not end it."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.resume(sender.cluster, name, limit), limit)
 
-    def redeliver(self, name: str, subject: str, from_index: int, *, timeout: float | None = None) -> int:
+    def redeliver(self, name: str, subject: str, from_index: int, *, timeout: Duration | None = None) -> int:
         """Delivers the operations of a subject again from this index on, once a running lease has ended.
 
         Returns the number of changed queues: 1, or 0 if all these operations were still to be delivered.
@@ -311,7 +312,7 @@ class Client:
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.redeliver(sender.cluster, name, subject, from_index, limit), limit)
 
-    def consumers_of_subject(self, subject: str, *, timeout: float | None = None) -> list[Consumer]:
+    def consumers_of_subject(self, subject: str, *, timeout: Duration | None = None) -> list[Consumer]:
         """The consumers whose filter has this subject. The `queue` of each says how far it is with the subject."""
         limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.of_subject(sender.cluster, subject, limit), limit)

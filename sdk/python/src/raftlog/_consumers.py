@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Literal
 
 from google.protobuf.message import Message
@@ -16,7 +16,7 @@ from ._errors import Error, NoLongerHeldError, TimedOutError
 from ._loop import Result, sleep
 from ._query import ATTEMPT_MIN, ATTEMPTS
 from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
-from ._types import to_micros
+from ._types import Duration, to_micros, to_seconds
 from .v1 import consumers_pb2 as pb
 
 Start = Literal["first", "new"] | int | datetime
@@ -45,7 +45,10 @@ DELAY_DECIMALS = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerSettings:
-    """Declares a consumer. A field that is None keeps its value, or gets its default. Times are in seconds."""
+    """Declares a consumer. A field that is None keeps its value, or gets its default.
+
+    A duration is a number of seconds or a `timedelta`.
+    """
 
     start: Start | None = None
     """`"first"`, `"new"`, an index or a time. It is required to create the consumer, and ignored if that exists."""
@@ -62,21 +65,21 @@ class ConsumerSettings:
     """
     order: Literal["subject", "log"] | None = None
     """Whether each subject is a queue, which is the default, or the whole log. It cannot be changed later."""
-    lease_timeout: float | None = None
+    lease_timeout: Duration | None = None
     """How long the queues of a worker that has died wait: 30 by default. A handler may take longer."""
-    backoff_min: float | None = None
-    backoff_max: float | None = None
+    backoff_min: Duration | None = None
+    backoff_max: Duration | None = None
     """The wait after a failed attempt doubles from the first to the second: from 1 to 60 by default."""
     max_attempts: int | None = None
     """Parks a queue after this many failed attempts of one operation. The default, 0, means no limit."""
     owner: str | None = None
     """The client that may use the consumer, as in `Operation.submitter`: by default its creator."""
-    attempt_timeout: float | None = None
+    attempt_timeout: Duration | None = None
     """Fails an attempt whose handler takes longer, when its lease is next extended. The default, 0, means no limit.
 
     A cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
     """
-    delay: float | timedelta | None = None
+    delay: Duration | None = None
     """Delivers no operation before its time plus this delay, of at most 400 days. The default is 0.
 
     A shorter delay than the consumer has needs `update`. A cluster below feature level 5 refuses a delay with
@@ -85,8 +88,8 @@ class ConsumerSettings:
 
 
 def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequest:
-    def milliseconds(seconds: float | None) -> int | None:
-        return None if seconds is None else round(seconds * 1000)
+    def milliseconds(duration: Duration | None) -> int | None:
+        return None if duration is None else round(to_seconds(duration) * 1000)
 
     if settings.order not in ORDERS:
         raise ValueError('the order of a consumer is "subject" or "log"')
@@ -113,10 +116,10 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
     return pb.DeclareConsumerRequest(name=name, settings=message, update=settings.update)
 
 
-def _delay_milliseconds(delay: float | timedelta) -> int:
-    seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+def _delay_milliseconds(delay: Duration) -> int:
+    seconds = to_seconds(delay)
     if not 0 <= seconds < math.inf:
-        raise ValueError("the delay of a consumer is a number of seconds, and at least 0")
+        raise ValueError("the delay of a consumer is a number of seconds or a timedelta, and at least 0")
     return math.ceil(round(seconds * 1000, DELAY_DECIMALS))
 
 

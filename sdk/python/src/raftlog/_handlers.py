@@ -17,7 +17,7 @@ from ._pace import EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX
 from ._plain_channel import Worker as Thread
 from ._traces import Traces
 from ._turns import Turns
-from ._types import Operation, to_operation
+from ._types import Duration, Operation, to_operation, to_seconds
 from .v1 import consumers_pb2 as pb
 
 # A handler is cancelled after this part of the timeout without an extension. The rest is its time to stop.
@@ -78,11 +78,11 @@ class ParkError(PicklableError):
 
 
 class RetryAfterError(PicklableError):
-    """A handler raises this to get its operation again after `delay` seconds, at most an hour, not the backoff."""
+    """A handler raises this to get its operation again after `delay`, at most an hour, not the backoff."""
 
-    def __init__(self, delay: float, message: str) -> None:
+    def __init__(self, delay: Duration, message: str) -> None:
         super().__init__(message)
-        self.delay_milliseconds = round(min(max(0.0, delay), DELAY_MAX) * 1000)
+        self.delay_milliseconds = round(min(max(0.0, to_seconds(delay)), DELAY_MAX) * 1000)
 
 
 class HandlerTypeError(TypeError):

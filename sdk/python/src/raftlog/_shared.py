@@ -13,6 +13,7 @@ from ._cluster import Cluster, parse_addresses
 from ._credentials import Credentials, Files
 from ._logger import Logger
 from ._loop import Loop
+from ._types import Duration, to_seconds
 
 DEFAULT_TIMEOUT = 15.0
 # gRPC cannot express an unlimited time.
@@ -23,7 +24,7 @@ class Shared:
     """Any thread may use it. It has no lock, which a fork or a finalizer could find taken."""
 
     def __init__(
-        self, addresses: str | Iterable[str], credentials: Credentials | None, timeout: float, logger: Logger | None
+        self, addresses: str | Iterable[str], credentials: Credentials | None, timeout: Duration, logger: Logger | None
     ) -> None:
         self.logger = logger or logging.getLogger("raftlog")
         self._addresses, has_tls = parse_addresses(addresses)
@@ -32,11 +33,11 @@ class Shared:
         self._is_closed = False
         self._senders: dict[tuple[int, Loop, object], Sender] = {}
 
-    def limit(self, timeout: float | None) -> float:
-        timeout = self._timeout if timeout is None else timeout
-        if math.isnan(timeout):
-            raise ValueError("the timeout is not a number: give it in seconds")
-        return min(timeout, TIMEOUT_MAX)
+    def limit(self, timeout: Duration | None) -> float:
+        seconds = to_seconds(self._timeout if timeout is None else timeout)
+        if math.isnan(seconds):
+            raise ValueError("the timeout is not a number: give it in seconds, or as a timedelta")
+        return min(seconds, TIMEOUT_MAX)
 
     def sender(self, loop: Loop, owner: object = None) -> Sender:
         """The sender of the current loop. One with an `owner` has connections of its own, until `release`."""

@@ -11,6 +11,9 @@ from .v1.state_machine_pb2 import AppliedOperation
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
+# A number is in seconds.
+Duration = float | timedelta
+
 
 @dataclass(frozen=True, slots=True)
 class NewOperation:
@@ -138,6 +141,10 @@ class QueryAnswer:
     result: bytes
     index: int
     """The last operation that was executed when the query was answered."""
+
+
+def to_seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def to_time(micros: int) -> datetime:

@@ -26,7 +26,7 @@ from ._pulls import PULL_WAIT, Pulls, worker_name
 from ._retry import DELAY_MAX
 from ._shared import Shared
 from ._turns import Turns
-from ._types import one_line
+from ._types import Duration, one_line, to_seconds
 from .v1 import consumers_pb2 as pb
 
 Stop = threading.Event | asyncio.Event
@@ -66,12 +66,12 @@ class Worker:
         concurrency: int,
         lease_operations: int,
         stop: Stop | None,
-        drain: float,
+        drain: Duration,
     ) -> None:
         if not (1 <= concurrency <= COUNT_MAX and 1 <= lease_operations <= COUNT_MAX):
             raise ValueError(f"concurrency and lease_operations are 1 to {COUNT_MAX}")
-        if not drain >= 0:
-            raise ValueError("drain is a number of seconds, and at least 0")
+        if not to_seconds(drain) >= 0:
+            raise ValueError("drain is a number of seconds or a timedelta, and at least 0")
         declaration.worker = worker_name()
         self._shared = shared
         self._declaration = declaration
@@ -79,7 +79,7 @@ class Worker:
         self._handlers = handlers
         self._concurrency = concurrency
         self._stop = stop
-        self._drain = drain
+        self._drain = to_seconds(drain)
         self._pace = Pace(lease_operations)
         self._turns = Turns(self._report)
         self._outages = LimitedLog(shared.logger)
