@@ -41,7 +41,7 @@ export interface Page {
 
 export async function openPage(port: number): Promise<Page> {
   const server = createServer((request, response) => {
-    if (!/^\/(src|test)\/\w+\.js$/.test(request.url ?? "")) return void response.setHeader("content-type", "text/html").end("<!doctype html>");
+    if (!/^\/(src|test)\/[\w-]+\.js$/.test(request.url ?? "")) return void response.setHeader("content-type", "text/html").end("<!doctype html>");
     readFile(new URL(`..${request.url}`, import.meta.url)).then(
       (code) => response.setHeader("content-type", "text/javascript").end(code),
       () => response.writeHead(404).end(),
