@@ -5,6 +5,7 @@ import type { CallOptions, Cluster } from "./cluster.js";
 import { RaftlogError } from "./errors.js";
 import type { OpenTelemetry } from "./opentelemetry.js";
 import type { NewOperation } from "./operation.js";
+import { activeHeaders, contextOf } from "./trace-context.js";
 
 type Headers = Record<string, string>;
 
@@ -67,10 +68,8 @@ export class Traces {
 
   /** Returns the operations with the caller's context, or undefined if the caller has none. */
   attach(operations: readonly NewOperation[]): NewOperation[] | undefined {
-    if (!this.api) return undefined;
-    const context: Headers = {};
-    this.api.propagation.inject(this.api.context.active(), context);
-    return context.traceparent ? withContext(operations, context) : undefined;
+    const context = this.api && activeHeaders(this.api);
+    return context && withContext(operations, context);
   }
 
   /** An older cluster would refuse a key that the caller repeats from another span. Every append has a key, which its error tells. */
@@ -96,8 +95,6 @@ export class Traces {
   /** Calls a handler in the context of the operation with these headers. */
   within(headers: Headers, handle: () => unknown): unknown {
     if (!this.api) return handle();
-    const { traceparent, tracestate } = headers;
-    // An operation without a context must not continue the trace in which the worker was started.
-    return this.api.context.with(this.api.propagation.extract(this.api.ROOT_CONTEXT, { traceparent, tracestate }), handle);
+    return this.api.context.with(contextOf(this.api, headers), handle);
   }
 }

@@ -63,4 +63,19 @@ await test("each handler continues the trace of its operation", { skip: IS_OLD }
   assert.deepEqual(parents, spans.map((span) => [span.spanContext().traceId, span.spanContext().spanId]));
 }));
 
+await test("a trace passes through the log under a propagator of another format", { skip: IS_OLD }, async () => {
+  api.propagation.disable();
+  api.propagation.setGlobalPropagator({ inject: (_, carrier, setter) => setter.set(carrier, "b3", "1"), extract: (it) => it, fields: () => ["b3"] });
+  const invalid = api.trace.setSpanContext(incoming, api.INVALID_SPAN_CONTEXT);
+  await api.context.with(incoming, () => client.append({ data: "first", subject: "b3/in" }));
+  await api.context.with(invalid, () => client.append({ data: "last", subject: "b3/in" }));
+  const stop = new AbortController();
+  const handler: Handler = async ({ operation }) => {
+    await client.append({ data: "x", subject: "b3/out" });
+    if (operation.text === "last") stop.abort();
+  };
+  await client.consume("b3", { start: "first", subjects: ["b3/in"] }, handler, { signal: stop.signal });
+  for (const subject of ["b3/in", "b3/out"]) assert.deepEqual(await stored(subject), [CONTEXT, {}]);
+});
+
 await server.stop();
