@@ -3,6 +3,7 @@
 import { after, now } from "./clock.js";
 import { RaftlogError } from "./errors.js";
 import { Failure, responseFailure, toFailure } from "./failure.js";
+import { textOf } from "./thrown.js";
 import type { OpenTelemetry } from "./opentelemetry.js";
 
 /** `console` is one. */
@@ -160,7 +161,7 @@ export class Cluster {
       if (current && /^[!-~]+$/.test(current.trim())) return { authorization: `Bearer ${current.trim()}` };
       if (signal.aborted) problem = "its function has not returned";
     } catch (error) {
-      problem = String(error);
+      problem = textOf(error);
       cause = error;
     }
     throw Object.assign(new Failure(`there is no usable token: ${problem}`, "", {}, { cause }), { isUncertain: false });

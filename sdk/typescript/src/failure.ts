@@ -1,6 +1,7 @@
 // The meaning of a failed attempt: whether it may have taken effect, and whether and when to repeat it.
 
 import { RaftlogError } from "./errors.js";
+import { textOf } from "./thrown.js";
 
 /** A failed attempt. It never leaves the package. */
 export class Failure extends RaftlogError {
@@ -60,7 +61,7 @@ export async function responseFailure(address: string, response: Response): Prom
 
 export function toFailure(address: string, error: unknown): Failure {
   if (error instanceof Failure) return error;
-  const { name, message, cause } = Object(error) as Partial<Error>;
+  const { name, message = textOf(error), cause } = Object(error) as Partial<Error>;
   // The `fetch` of Node.js wraps the error of the connection, and others throw it.
   const { code = "", syscall } = Object(cause ?? error) as { code?: string; syscall?: string };
   const isUntrusted = UNTRUSTED_CODES.test(code);

@@ -15,6 +15,7 @@ import { runInNewContext } from "node:vm";
 import { AppendError, Client } from "../src/index.js";
 import { toBytes, toWire } from "../src/operation.js";
 import { startDevServer } from "../src/testing.js";
+import { describe, trace } from "../src/thrown.js";
 
 const PATIENCE = { timeout: 40_000 };
 const EVENT = 'id: 1\ndata: {"index": 1, "data": "a"}\n\n';
@@ -110,6 +111,27 @@ await test("the warning about a handler has the stack and the causes of its erro
   const worker = new Client(address, { logger: { warn: (message) => warned.abort(message) } });
   await worker.consume("mailer", { start: "first" }, sendMail, { signal: warned.signal });
   assert.match(String(warned.signal.reason), /at "a": Error: no mail\n.*sendMail.*caused by RangeError: no stamps/s);
+});
+
+await test("a thrown object shows its fields, but no credentials", () => {
+  const cycle: Record<string, unknown> = {};
+  cycle.next = cycle;
+  const cases: [unknown, string][] = [
+    [{ amount: 7n, message: "card declined", code: 402, stack: null }, '{code: 402, message: "card declined", amount: 7}'],
+    [Object.assign(Object.create(null), { errors: [{ field: "zip" }] }), '{errors: [{field: "zip"}]}'],
+    [runInNewContext("({ code: 1 })"), "{code: 1}"],
+    [new Response("", { status: 502, statusText: "Bad Gateway" }), '{status: 502, statusText: "Bad Gateway"}'],
+    [{ status: 401, sent: { headers: { a: "b" }, apiKey: "c" } }, "{status: 401, sent: {}}"],
+    [{ url: "https://ann:pw@shop.example/pay?sig=1" }, '{url: "https://shop.example/pay"}'],
+    [cycle, "{next: {next: {next: {...}}}}"],
+    [new AggregateError([new Error("refused")]), "AggregateError [Error: refused]"],
+    [{ toString: () => "its own" }, "its own"],
+    [null, "null"],
+  ];
+  for (const [thrown, text] of cases) {
+    assert.equal(describe(new Error("no mail", { cause: thrown })), `Error: no mail; caused by ${text}`);
+    assert.equal(trace(thrown).split("\n")[0], text);
+  }
 });
 
 await test("a binary megabyte is encoded and decoded faster than a callback can visit its bytes", () => {
