@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use raftlog_proto::{reason, v1};
+use raftlog_trace::{TRACEPARENT, TRACESTATE};
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
 
@@ -33,6 +34,8 @@ const TEXTS: [&str; 8] = [
 ];
 /// A broker of Knative sets this attribute anew each time that a sender repeats an event.
 const ARRIVAL_TIME: &str = "knativearrivaltime";
+/// Knative adds attributes with this prefix to a dead letter. They say at which subscriber the event has failed, and how.
+const DEAD_LETTER_PREFIX: &str = "knativeerror";
 /// The data of an operation whose event has none, because an operation cannot be empty.
 const NO_DATA: &str = "null";
 /// This header tells `raftctl deliver` that an event really has those bytes as its data. No attribute has a hyphen in its name.
@@ -59,13 +62,13 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
         }
         _ => (binary(headers, content_type)?, body),
     };
-    let key = key(&attributes)?;
+    if expects_reply(headers) || is_dead_letter(&attributes) {
+        attributes.remove(ARRIVAL_TIME);
+    }
+    let key = key(&attributes, &data)?;
     let subject = attributes.remove("subject").unwrap_or_default();
     if let Some(content_type) = attributes.remove(DATA_TYPE) {
         attributes.insert(CONTENT_TYPE.to_string(), content_type);
-    }
-    if expects_reply(headers) {
-        attributes.remove(ARRIVAL_TIME);
     }
     if data == NO_DATA {
         attributes.insert(LITERAL_NULL.to_owned(), true.to_string());
@@ -89,9 +92,13 @@ pub(super) fn expects_reply(headers: &HeaderMap) -> bool {
     preferences.any(|preference| preference.trim().eq_ignore_ascii_case("reply"))
 }
 
+fn is_dead_letter(attributes: &Attributes) -> bool {
+    attributes.keys().any(|name| name.starts_with(DEAD_LETTER_PREFIX))
+}
+
 /// Checks the attributes, and returns the event's idempotency key. It is a cryptographic hash of source and ID, so that no sender can take
-/// the key of another source.
-fn key(attributes: &Attributes) -> Result<String, Problem> {
+/// the key of another source. One event can have many dead letters, so the key of a dead letter covers all that a repeat has to match.
+fn key(attributes: &Attributes, data: &[u8]) -> Result<String, Problem> {
     let is_name =
         |name: &str| !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
     if let Some(name) = attributes.keys().find(|name| !is_name(name)) {
@@ -109,10 +116,18 @@ fn key(attributes: &Attributes) -> Result<String, Problem> {
         return Err(wrong("specversion", "the value 1.0"));
     }
     required("type")?;
+    let mut parts = vec![required("source")?.as_bytes(), required("id")?.as_bytes()];
+    if is_dead_letter(attributes) {
+        let compared = attributes
+            .iter()
+            .filter(|(name, _)| ![TRACEPARENT, TRACESTATE].contains(&name.as_str()));
+        parts.extend(compared.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]));
+        parts.push(data);
+    }
     let mut hash = Context::new(&SHA256);
-    for text in [required("source")?, required("id")?] {
-        hash.update(&(text.len() as u64).to_be_bytes());
-        hash.update(text.as_bytes());
+    for part in parts {
+        hash.update(&(part.len() as u64).to_be_bytes());
+        hash.update(part);
     }
     Ok(format!("ce-{}", URL_SAFE_NO_PAD.encode(hash.finish())))
 }

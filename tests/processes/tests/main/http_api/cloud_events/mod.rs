@@ -137,4 +137,26 @@ async fn a_broker_of_knative_gets_no_body_and_may_repeat_an_event() {
         assert!(answer.status == 200 && answer.body.is_empty(), "{answer:?}");
         assert_eq!(answer.headers["raftlog-index"], "1");
     }
+
+    // Dead letters of that event come without `Prefer: reply`. The last repeats the first.
+    for (subscriber, code, attempt, index) in [
+        ("http://mail", "500", "1", 2),
+        ("http://bill", "500", "1", 3),
+        ("http://mail", "404", "1", 4),
+        ("http://mail", "500", "2", 2),
+    ] {
+        let headers = [
+            ("ce-specversion", "1.0"),
+            ("ce-id", "1"),
+            ("ce-source", "/shop"),
+            ("ce-type", "paid"),
+            ("ce-knativearrivaltime", attempt),
+            ("ce-traceparent", attempt),
+            ("ce-knativeerrordest", subscriber),
+            ("ce-knativeerrorcode", code),
+            ("ce-knativeerrordata", ""),
+        ];
+        let answer = http.ask("POST /v1/cloudevents", &headers, "7").await;
+        assert_eq!(answer.json(200)["index"], index);
+    }
 }
