@@ -65,6 +65,12 @@ pub(super) fn no_leader(message: impl Into<String>) -> Status {
     error::status(Code::Unavailable, reason::NO_LEADER, message)
 }
 
+pub(super) fn forming(why: &str) -> Status {
+    no_leader(format!(
+        "the cluster does not have the feature level for consumers yet: {why}"
+    ))
+}
+
 pub(super) fn stopping() -> Status {
     no_leader("this node is stopping: pull at another node")
 }

@@ -35,7 +35,7 @@ impl ConsumerRouter {
         let kind = Kind::of(&request);
         let patient_until = Instant::now() + PATIENCE;
         loop {
-            self.check_level(&Route::ThisNode).await?;
+            self.check_level(&request, &Route::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
             let answer = tokio::select! {
                 biased;

@@ -245,29 +245,44 @@ impl ConsumerRouter {
 
     async fn pass_on(&self, request: Request, route: &Route, origin: &Origin) -> Result<Bytes, Status> {
         if let Some(feature) = methods::feature_of_level_5(&request)
-            && let Some(why) = self.why_below(FeatureLevel::STORED_LEASES, route).await?
+            && let Some(why) = self
+                .why_below(FeatureLevel::STORED_LEASES, &request, route)
+                .await?
         {
             return Err(errors::below_level_5(feature, &why));
         }
         match route {
             Route::ThisNode => self.lead(request, origin).await,
             Route::Leader(leader) => {
-                self.check_level(route).await?;
+                self.check_level(&request, route).await?;
                 Box::pin(self.forward(&request, leader, origin)).await
             }
         }
     }
 
-    /// `None` if the cluster has this level, or is about to.
-    async fn why_below(&self, level: FeatureLevel, route: &Route) -> Result<Option<String>, Status> {
+    /// `None` if the cluster has this level, or is about to. Workers end at `FEATURE_UNAVAILABLE`, so while a new cluster forms, their
+    /// calls fail as they did before it had a leader.
+    async fn why_below(
+        &self,
+        level: FeatureLevel,
+        request: &Request,
+        route: &Route,
+    ) -> Result<Option<String>, Status> {
         if self.node.core.published().feature_level >= Some(level) {
             return Ok(None);
         }
-        Box::pin(self.node.why_below(level, route)).await
+        let is_of_worker = matches!(
+            request,
+            Request::Declare(_) | Request::Pull(_) | Request::Acknowledge(_)
+        );
+        match Box::pin(self.node.why_below(level, route)).await? {
+            Some(missing) if missing.is_forming && is_of_worker => Err(errors::forming(&missing.why)),
+            missing => Ok(missing.map(|missing| missing.why)),
+        }
     }
 
-    async fn check_level(&self, route: &Route) -> Result<(), Status> {
-        let why = self.why_below(FeatureLevel::CONSUMERS, route).await?;
+    async fn check_level(&self, request: &Request, route: &Route) -> Result<(), Status> {
+        let why = self.why_below(FeatureLevel::CONSUMERS, request, route).await?;
         why.map_or(Ok(()), |why| Err(errors::feature_unavailable(why)))
     }
 

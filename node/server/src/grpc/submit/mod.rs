@@ -111,11 +111,11 @@ impl OperationsService {
             && self.core.published().feature_level < Some(level)
         {
             let asking = Box::pin(self.why_below(level, &route));
-            if let Some(why) = until(origin.answer_until(), asking)
+            if let Some(missing) = until(origin.answer_until(), asking)
                 .await
                 .ok_or_else(C::timed_out)??
             {
-                return Err(refusal::feature_unavailable(level, why));
+                return Err(refusal::feature_unavailable(level, missing.why));
             }
         }
         let mut response = match route {

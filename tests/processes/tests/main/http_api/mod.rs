@@ -375,6 +375,15 @@ async fn below_level_3_only_plain_operations_are_appended() {
             .await;
         assert_eq!(refused.problem(503, "FEATURE_UNAVAILABLE")["appended"], "no");
     }
+    // Every worker outlasts this reason, so it can start together with its cluster.
+    let consumer = crate::consumers::Consumer::at(&cluster, 1, "early");
+    for settings in [
+        json!({"start": "first"}),
+        json!({"start": "first", "delay": "1s"}),
+    ] {
+        let problem = consumer.ask("PUT", settings).await.problem(503, "NO_LEADER");
+        assert!(problem.to_string().contains("replicator of Node 1"), "{problem}");
+    }
     let late = http
         .ask("POST /v1/operations?wait=executed&timeout=1s", &[], "late")
         .await;
