@@ -179,6 +179,12 @@ impl World {
         }
     }
 
+    /// The driver has given up the resize to this size.
+    pub(crate) fn fail_resize(&mut self, node: u32, size: &str) {
+        self.claim(node).allocated = Some(size.into());
+        self.claim(node).resize_error = Some("ControllerResizeInfeasible".into());
+    }
+
     pub(crate) fn add_pod(&mut self, node: u32) {
         let revision = pod::revision(&self.template()).map(str::to_owned);
         self.observed.pods.insert(

@@ -33,6 +33,8 @@ pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 pub const APPLIED: &str = "raftlog.io/applied";
 /// Annotation of a PVC that is retained after its member has left.
 pub const KEPT: &str = "raftlog.io/kept";
+/// Annotation of a PVC: its largest request, by which the operator notices that a user has lowered it.
+pub const LARGEST_REQUEST: &str = "raftlog.io/largest-request";
 /// Annotation of a PVC: the ID of the cluster whose data it holds.
 pub const CLUSTER_ID: &str = "raftlog.io/cluster-id";
 /// Annotation of a PVC, and of the objects of a RaftConsumer: the owner that they were made for, such as `shop/demo`. A copy keeps it.

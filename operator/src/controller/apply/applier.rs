@@ -23,7 +23,7 @@ use crate::controller::observe::cache::Cache;
 use crate::controller::observe::dialer::Dialer;
 use crate::controller::plan::step::Step;
 use crate::resources::Kind;
-use crate::resources::meta::{CLUSTER_ID, FILES, HOME, KEPT, MANAGER, ROLE};
+use crate::resources::meta::{CLUSTER_ID, FILES, HOME, KEPT, LARGEST_REQUEST, MANAGER, ROLE};
 use crate::resources::stateful_set::ClaimTemplate;
 
 /// Carries out the steps of one RaftCluster or RaftConsumer.
@@ -111,6 +111,11 @@ impl Applier {
             }
             Step::AnnotateHome { claim, uid, home } => {
                 let change = json!({"metadata": {"uid": uid, "annotations": {HOME: home.to_string()}}});
+                self.patch_claim(claim, &change).await.map_err(failed)
+            }
+            Step::AnnotateRequest { claim, uid, largest } => {
+                let value = json!(largest).to_string();
+                let change = json!({"metadata": {"uid": uid, "annotations": {LARGEST_REQUEST: value}}});
                 self.patch_claim(claim, &change).await.map_err(failed)
             }
             Step::KeepClaim { claim, uid, kept } => {

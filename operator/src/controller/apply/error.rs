@@ -6,8 +6,8 @@ use crate::api::CallError;
 
 /// Reason of [`StepError::Contested`].
 pub const CONTESTED: &str = "Contested";
-const FORBIDDEN: &str = "Forbidden";
-const REFUSED: &str = "Refused";
+pub(super) const FORBIDDEN: &str = "Forbidden";
+pub(super) const REFUSED: &str = "Refused";
 const NAME_TAKEN: &str = "NameTaken";
 /// The reasons of failures that persist until somebody removes their cause.
 pub const LASTING: [&str; 4] = [FORBIDDEN, REFUSED, NAME_TAKEN, CONTESTED];

@@ -4,7 +4,9 @@ use raftlog_time::Backoff;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::error::StepError;
+use super::error::{FORBIDDEN, REFUSED, StepError};
+use crate::controller::plan::step::Step;
+use crate::controller::view::claim::GrowthRefusal;
 
 /// The first pause between two attempts; it doubles with each further attempt.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
@@ -13,6 +15,8 @@ const PAUSE_MAX: Duration = Duration::from_mins(5);
 const PAUSE_MAX_NODES: Duration = Duration::from_secs(10);
 /// The longest pause of an eviction: the PodDisruptionBudget allows it as soon as the previous pod is ready.
 const PAUSE_MAX_EVICTION: Duration = Duration::from_secs(30);
+/// The longest pause of a request for a larger volume: disks may be full, and a raised quota wakes no task.
+const PAUSE_MAX_GROWTH: Duration = Duration::from_secs(30);
 /// Transient failures are reported from this attempt in a row on.
 const REPORTED_FROM: u32 = 3;
 
@@ -54,6 +58,20 @@ pub struct Failure {
     attempts: u32,
     reported: bool,
     retry_at: Instant,
+}
+
+impl Failure {
+    /// Why a larger volume was refused, if that is the failure. The API server tells the causes apart only in its message.
+    pub fn growth_refusal(&self) -> Option<GrowthRefusal> {
+        const OF_CLASS: &str = "only dynamically provisioned pvc can be resized";
+        if self.step != Step::GROW || ![FORBIDDEN, REFUSED].contains(&self.reason) {
+            None
+        } else if self.message.contains(OF_CLASS) {
+            Some(GrowthRefusal::Class)
+        } else {
+            Some(GrowthRefusal::Policy)
+        }
+    }
 }
 
 /// Failures by the subject of their step: at most one for each object of a cluster.
@@ -110,6 +128,11 @@ impl Failures {
         self.by_subject.values().filter(|failure| failure.reported)
     }
 
+    /// Why larger volumes are refused, if they are.
+    pub fn growth_refusal(&self) -> Option<GrowthRefusal> {
+        self.reported().filter_map(Failure::growth_refusal).max()
+    }
+
     /// Forgets failures of steps that are no longer wanted.
     pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
         self.by_subject.retain(|subject, _| wanted(subject));
@@ -121,6 +144,7 @@ fn pause(step: &str, attempts: u32) -> Duration {
     let max = match step {
         "membership" | "bootstrap" | "transfer" => PAUSE_MAX_NODES,
         "evict" => PAUSE_MAX_EVICTION,
+        Step::GROW => PAUSE_MAX_GROWTH,
         _ => PAUSE_MAX,
     };
     Backoff::new(PAUSE_FIRST, max).after(attempts.into())
@@ -131,7 +155,6 @@ mod tests {
     use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
     use super::*;
-    use crate::controller::plan::step::Step;
 
     fn attempt(message: &str, transient: bool) -> Attempt {
         Attempt {

@@ -53,6 +53,11 @@ impl Applier {
                 self.expectations.written(target, version, Instant::now());
                 if let Some(body) = &resource.body {
                     self.applied.insert(key, Applied::new(body, &result));
+                    // If the plan has changed since the deletion, the PVC template that it was for has not been tried.
+                    if let Some(created) = ClaimTemplate::of_stateful_set(body).filter(|_| observed.is_none())
+                    {
+                        self.replaced_for.take_if(|claims| !claims.is_like(&created));
+                    }
                 }
                 Ok(changed)
             }

@@ -5,10 +5,15 @@ use kube::ResourceExt as _;
 use raftlog_health::RaftStatusView;
 
 use super::step::Step;
-use super::{Desired, Verdict, growth};
+use super::{Desired, Verdict, growth, requests};
 use crate::controller::view::Observed;
+use crate::controller::view::claim::{ClaimView, GrowthRefusal};
+use crate::quantity::{self, bytes};
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Resource, pod};
+
+/// A StatefulSet creates a missing PVC within this time, unless the API server refuses it.
+const CREATED_WITHIN_SECONDS: u64 = 20;
 
 /// Replaces the StatefulSet if new PVCs would differ from the wanted ones. `revision` is that of the wanted template, which
 /// has to be the same without the StatefulSet: no pod restarts. `successor` is the new StatefulSet.
@@ -43,12 +48,56 @@ pub(super) fn replace(
     })
 }
 
-/// The PVC template of the spec, with the size that volumes have grown to.
+/// The PVC template of the spec, with the size that a new member can get.
 fn wanted(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplate {
+    let wanted = growth::wanted_size(desired, observed);
+    let lower = bytes_max(desired, observed).filter(|max| Some(*max) < bytes(&wanted));
     ClaimTemplate {
-        size: growth::wanted_size(desired, observed),
+        size: lower.map_or(wanted, quantity::of_bytes),
         ..ClaimTemplate::of(desired.cluster)
     }
+}
+
+/// The limit for new PVCs, if there is one. The API server checks a template against no quota, so it grows only after all PVCs have.
+fn bytes_max(desired: &Desired<'_>, observed: &Observed) -> Option<u128> {
+    let claims = || {
+        let of_pods = observed.claims.range(..=desired.replicas());
+        of_pods.map(|(_, claim)| claim).filter(|claim| !claim.kept)
+    };
+    let set = observed.stateful_set.as_ref();
+    let is_new = set.is_none() && observed.pods.is_empty();
+    if is_new || !claims().any(ClaimView::is_bound) {
+        return None;
+    }
+    let granted = claims().filter_map(ClaimView::granted_bytes).min()?;
+    let present = set
+        .and_then(|set| bytes(&set.claims.as_ref()?.size))
+        .unwrap_or(granted);
+    let is_limited = is_refused(observed)
+        || observed.refused_size.is_some()
+        || observed.growth_refusal == Some(GrowthRefusal::Policy)
+        || claims().any(|claim| claim.infeasible().is_some() || requests::is_lowered(claim, desired));
+    match requests::node_without_claim(desired, observed) {
+        // The missing PVC may have been the smallest.
+        Some(_) if is_limited => Some(present.min(granted)),
+        Some(_) => Some(present),
+        None if is_limited => Some(granted),
+        // Members get larger volumes only by being replaced.
+        None if observed.growth_refusal == Some(GrowthRefusal::Class) => None,
+        None => Some(present.max(granted)),
+    }
+}
+
+/// Whether the StatefulSet fails to create a PVC.
+pub(super) fn is_refused(observed: &Observed) -> bool {
+    observed.claimless_seconds >= CREATED_WITHIN_SECONDS
+}
+
+/// The size of the PVC that the StatefulSet fails to create, if another member has less.
+pub fn refused_size(observed: &Observed) -> Option<&str> {
+    let size = observed.stateful_set.as_ref()?.claims.as_ref()?.size.as_str();
+    let mut claims = observed.claims.values().filter(|claim| !claim.kept);
+    (is_refused(observed) && claims.any(|claim| claim.granted_bytes() < bytes(size))).then_some(size)
 }
 
 /// The PVC template of the StatefulSet, or else the wanted one.

@@ -1,21 +1,19 @@
-//! PVCs are annotated with their cluster, grow to the wanted size, and are deleted after their member has left. The StatefulSet deletes none:
+//! PVCs are annotated with their cluster, and are deleted after their member has left. The StatefulSet deletes none:
 //! scaling it by hand would otherwise delete the data of voters. PVCs inherit no labels of the RaftCluster: deployment tools may delete an
 //! object with their label that has no owner and that their source does not have.
 
 use raftlog_health::RaftStatusView;
 
+use super::Desired;
 use super::step::Step;
-use super::{Desired, growth};
 use crate::controller::view::Observed;
 use crate::controller::view::claim::ClaimView;
 use crate::controller::view::raft::hex;
 use crate::crd::spec::Retention;
-use crate::quantity::bytes;
 use crate::resources::meta::shared_owner;
 
 pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
-    let grown = growth::wanted_size(desired, observed);
     for (node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.deleting) {
         let status = observed.pods.get(node).and_then(|pod| pod.node.as_ref());
         let formed = status.filter(|status| status.cluster_id != 0);
@@ -38,28 +36,7 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStat
                 owner,
             });
         }
-        if let Some(step) = after_removal(*node, claim, desired, observed, raft) {
-            steps.push(step);
-            continue;
-        }
-        // Nothing writes to the retained volume of a removed member, so it does not grow by itself.
-        let wanted = if claim.kept {
-            &desired.cluster.spec.storage.size
-        } else {
-            &grown
-        };
-        // A PVC without a volume cannot grow.
-        let size = claim.requested_bytes().filter(|_| claim.is_bound());
-        if size
-            .zip(bytes(wanted))
-            .is_some_and(|(size, wanted)| size < wanted)
-        {
-            steps.push(Step::GrowClaim {
-                claim: claim.name.clone(),
-                uid: claim.uid.clone(),
-                size: wanted.clone(),
-            });
-        }
+        steps.extend(after_removal(*node, claim, desired, observed, raft));
     }
     steps
 }
@@ -99,7 +76,7 @@ fn after_removal(
 }
 
 /// Whether the removal of its member is committed and its pod is deleted.
-fn is_unused(
+pub(super) fn is_unused(
     node: u32,
     claim: &ClaimView,
     desired: &Desired<'_>,

@@ -19,14 +19,14 @@ const GROWTH_FACTOR: u128 = 2;
 /// A file system of this many times the size of its volume is shared with others, as with a directory of the host.
 const SHARED_FACTOR: u128 = 2;
 
-/// The size that every PVC should request at least, and that new PVCs get.
+/// The size that every PVC should request at least.
 pub fn wanted_size(desired: &Desired<'_>, observed: &Observed) -> String {
     let storage = &desired.cluster.spec.storage;
     let claims = || observed.claims.iter().filter(|(_, claim)| !claim.kept);
     let set = observed.stateful_set.as_ref();
     let of_template = set.and_then(|set| bytes(&set.claims.as_ref()?.size));
 
-    let requested = claims().filter_map(|(_, claim)| claim.requested_bytes());
+    let requested = claims().filter_map(|(_, claim)| claim.granted_bytes());
     let needed =
         claims().filter_map(|(node, claim)| next_bytes(claim, observed.pods.get(node)?.node.as_ref()?));
     // The template counts too, so that a refused step stays wanted while the use goes up and down around the threshold. A template

@@ -15,6 +15,7 @@ pub mod lost_volumes;
 mod members;
 mod quorum;
 mod reachable;
+pub mod requests;
 mod restart;
 mod restore;
 mod size;
@@ -56,6 +57,12 @@ impl Desired<'_> {
     /// The wanted number of voters.
     pub fn replicas(&self) -> u32 {
         u32::try_from(self.cluster.spec.replicas).unwrap_or(1)
+    }
+
+    /// The largest size of a volume that the spec asks for or allows.
+    pub fn size_limit(&self) -> &str {
+        let storage = &self.cluster.spec.storage;
+        storage.max_size.as_ref().unwrap_or(&storage.size)
     }
 
     /// The images in use: the requested images, unless they are too old for the cluster.
@@ -149,6 +156,8 @@ pub struct Plan {
     pub objects: Vec<Resource>,
     /// Steps without a risk, in any order.
     pub chores: Vec<Step>,
+    /// Chores that have to wait. Their earlier failures stay reported.
+    pub postponed: Vec<Step>,
     /// The single step that changes the cluster, after objects and chores.
     pub step: Option<Step>,
     /// The condition that the plan waits for, if there is more to do.
@@ -224,6 +233,14 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
     plan.objects
         .extend(fields.map(|fields| fields.resource(desired.cluster)));
     plan.chores.extend(claims::claims(desired, observed, &raft));
+    plan.chores.extend(requests::annotations(desired, observed));
+    let is_claim_missing = requests::node_without_claim(desired, observed).is_some();
+    let resizes = requests::changes(desired, observed, &raft);
+    if is_claim_missing {
+        plan.postponed = resizes;
+    } else {
+        plan.chores.extend(resizes);
+    }
     plan.chores.extend(copy::annotate_claims(desired, observed));
     plan.chores.extend(files::refresh(observed));
     let mut record = Record {
@@ -290,9 +307,9 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
         restart::without_vote(revision, &held, observed, &raft)
     });
     let verdict = without_vote
-        // A wrong storage class keeps a new cluster from forming.
+        // A wrong storage class keeps a new cluster from forming, and a refused size keeps a member from returning.
         .or_else(|| {
-            if observed.has_no_volume() {
+            if observed.has_no_volume() || claim_template::is_refused(observed) {
                 replace_set()
             } else {
                 Verdict::Pass

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_net::home::Home;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
+use crate::controller::view::claim::LargestRequest;
 use crate::resources::Resource;
 use crate::resources::stateful_set::ClaimTemplate;
 
@@ -49,6 +50,15 @@ pub enum Step {
         uid: String,
         /// That RaftCluster.
         home: Home,
+    },
+    /// Annotate a PVC with its largest request.
+    AnnotateRequest {
+        /// The PVC's name.
+        claim: String,
+        /// The PVC's UID.
+        uid: String,
+        /// That request.
+        largest: LargestRequest,
     },
     /// Decide whether Kubernetes deletes a PVC with the RaftCluster.
     OwnClaim {
@@ -170,6 +180,7 @@ impl Step {
             Self::RefreshFiles { .. } => "refresh",
             Self::AnnotateClaim { .. }
             | Self::AnnotateHome { .. }
+            | Self::AnnotateRequest { .. }
             | Self::KeepClaim { .. }
             | Self::OwnClaim { .. } => "annotate",
             Self::GrowClaim { .. } => Self::GROW,
@@ -193,6 +204,7 @@ impl Step {
             }
             Self::AnnotateClaim { claim, .. }
             | Self::AnnotateHome { claim, .. }
+            | Self::AnnotateRequest { claim, .. }
             | Self::KeepClaim { claim, .. }
             | Self::OwnClaim { claim, .. }
             | Self::GrowClaim { claim, .. }
@@ -239,6 +251,7 @@ impl Step {
             | Self::RefreshFiles { .. }
             | Self::AnnotateClaim { .. }
             | Self::AnnotateHome { .. }
+            | Self::AnnotateRequest { .. }
             | Self::KeepClaim { .. }
             | Self::OwnClaim { .. } => None,
         }

@@ -26,7 +26,7 @@ use super::observe::spec_check::SpecCheck;
 use super::observe::stored::Refusal;
 use super::observe::watches::CANNOT_WATCH;
 use super::plan::lost_volumes::Losses;
-use super::plan::{self, Desired, Plan};
+use super::plan::{self, Desired, Plan, claim_template};
 use super::report::events::Events;
 use super::report::metrics::Metrics;
 use super::report::reporter::Reporter;
@@ -114,6 +114,7 @@ pub struct Task {
     /// Since when no leader is known.
     leaderless_since: Option<Instant>,
     losses: Losses,
+    refused_size: Option<String>,
     /// The record of the spec's fields; none before this task has seen the spec.
     fields: Option<FieldRecord>,
     witness: Witness,
@@ -156,6 +157,7 @@ impl Task {
             started: Instant::now(),
             leaderless_since: None,
             losses: Losses::default(),
+            refused_size: None,
             fields: None,
             witness: Witness::Absent,
         }
@@ -213,12 +215,14 @@ impl Task {
             self.failures.clear();
             self.leaderless_since = None;
             self.losses = Losses::default();
+            self.refused_size = None;
             self.fields = None;
             self.witness = Witness::Absent;
         }
         if self.generation != metadata.generation {
             self.generation = metadata.generation;
             self.failures.clear();
+            self.refused_size = None;
             self.observer.spec_changed();
             self.reporter.spec_changed();
         }
@@ -309,6 +313,11 @@ impl Task {
             self.archiver.update(&host, committed, Instant::now())
         });
         observed.leaderless_seconds = self.leaderless_seconds(has_leader, &observed);
+        if let Some(size) = claim_template::refused_size(&observed) {
+            self.refused_size = Some(size.to_owned());
+        }
+        observed.refused_size.clone_from(&self.refused_size);
+        observed.growth_refusal = self.failures.growth_refusal();
         let mut plan = plan::plan(&desired, &observed);
         let held_back = self.hold_back(&mut plan, &observed, watch_failure.is_some());
         let has_lock = self.acquire_lock(cluster, &plan, &observed);

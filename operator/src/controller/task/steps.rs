@@ -44,6 +44,7 @@ impl Task {
             mut changed,
         } = self.apply_objects(cluster, &plan.objects).await;
         let mut subjects: BTreeSet<String> = plan.objects.iter().map(ToString::to_string).collect();
+        subjects.extend(plan.postponed.iter().map(Step::subject));
         let ips: BTreeMap<u32, String> = observed
             .pods
             .iter()

@@ -4,10 +4,34 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use raftlog_net::home::Home;
+use serde::{Deserialize, Serialize};
 
 use super::container::seconds_since;
 use crate::quantity::bytes;
-use crate::resources::meta::{CLUSTER_ID, HOME, KEPT};
+use crate::resources::meta::{CLUSTER_ID, HOME, KEPT, LARGEST_REQUEST};
+use crate::text::excerpt;
+
+/// The states of a resize that the driver has given up: from Kubernetes 1.31 on, and before.
+const INFEASIBLE: [&str; 4] = [
+    "ControllerResizeInfeasible",
+    "NodeResizeInfeasible",
+    "ControllerResizeFailed",
+    "NodeResizeFailed",
+];
+/// The conditions of a PVC that have the driver's error.
+const RESIZE_ERRORS: [&str; 2] = ["ControllerResizeError", "NodeResizeError"];
+
+/// The largest request of a PVC since the sizes in the spec have changed. Kubernetes forgets it once a lowered request is fulfilled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LargestRequest {
+    /// That request.
+    pub request: String,
+    /// `spec.storage.size` at the time.
+    pub size: String,
+    /// `spec.storage.maxSize` at the time.
+    pub max_size: Option<String>,
+}
 
 /// A Kubernetes node with a volume that cannot move. It is gone, or its kubelet is silent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +63,12 @@ pub struct ClaimView {
     pub size: Option<String>,
     /// The size of its volume.
     pub capacity: Option<String>,
+    /// The size that the driver has last tried to give its volume.
+    pub allocated: Option<String>,
+    /// The state and the error of that attempt, if the driver has given it up.
+    pub resize_error: Option<String>,
+    /// Its largest request, as the operator annotated it.
+    pub largest_request: Option<LargestRequest>,
     /// The storage class that it specifies.
     pub class: Option<String>,
     /// Its volume.
@@ -86,6 +116,16 @@ impl ClaimView {
                 .as_ref()
                 .and_then(|status| status.capacity.as_ref()?.get("storage"))
                 .map(|size| size.0.clone()),
+            allocated: claim
+                .status
+                .as_ref()
+                .and_then(|status| status.allocated_resources.as_ref()?.get("storage"))
+                .map(|size| size.0.clone()),
+            resize_error: resize_error(claim),
+            largest_request: claim
+                .annotations()
+                .get(LARGEST_REQUEST)
+                .and_then(|text| serde_json::from_str(text).ok()),
             class: spec.and_then(|spec| spec.storage_class_name.clone()),
             volume: spec.and_then(|spec| spec.volume_name.clone()),
             machine: None,
@@ -120,8 +160,47 @@ impl ClaimView {
         sizes.is_some_and(|(capacity, requested)| capacity < requested)
     }
 
+    /// Why its volume cannot reach the requested size. The error of a larger request stays until the driver tries the lowered one.
+    pub fn infeasible(&self) -> Option<&str> {
+        let is_tried = self.allocated.as_deref().and_then(bytes) <= self.requested_bytes();
+        self.resize_error
+            .as_deref()
+            .filter(|_| is_tried && self.is_growing())
+    }
+
+    /// The bytes that its volume has, or is going to have.
+    pub fn granted_bytes(&self) -> Option<u128> {
+        match self.infeasible() {
+            Some(_) => self.capacity_bytes(),
+            None => self.requested_bytes(),
+        }
+    }
+
     /// Whether it has a volume.
     pub fn is_bound(&self) -> bool {
         !self.pending && !self.lost
     }
+}
+
+fn resize_error(claim: &PersistentVolumeClaim) -> Option<String> {
+    let status = claim.status.as_ref()?;
+    let state = status.allocated_resource_statuses.as_ref()?.get("storage")?;
+    if !INFEASIBLE.contains(&state.as_str()) {
+        return None;
+    }
+    let mut conditions = status.conditions.iter().flatten();
+    let error = conditions.find(|condition| RESIZE_ERRORS.contains(&condition.type_.as_str()));
+    Some(match error.and_then(|error| error.message.as_deref()) {
+        Some(message) => excerpt(&format!("{state}: {message}")),
+        None => state.clone(),
+    })
+}
+
+/// Why the API server refuses a larger request. If PVCs differ, the last of these counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GrowthRefusal {
+    /// The storage class does not expand volumes, but a new volume may be larger.
+    Class,
+    /// A quota, a `LimitRange` or another rule, which may refuse a new PVC of that size too.
+    Policy,
 }

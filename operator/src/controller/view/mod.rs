@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use self::claim::ClaimView;
+use self::claim::{ClaimView, GrowthRefusal};
 use self::pod::PodView;
 use self::restarts::Restart;
 use self::results::Results;
@@ -70,6 +70,12 @@ pub struct Observed {
     pub archive: Option<ArchiveView>,
     /// The time for which this operator has known no leader.
     pub leaderless_seconds: u64,
+    /// The time for which this operator has known that a pod of the StatefulSet has no PVC.
+    pub claimless_seconds: u64,
+    /// The larger size with which the StatefulSet has failed to create a PVC since the spec has changed, if any.
+    pub refused_size: Option<String>,
+    /// Why the API server has refused the latest requests for larger volumes, if it has.
+    pub growth_refusal: Option<GrowthRefusal>,
     /// The time for which this operator has known without interruption that volumes are lost, by node number.
     pub lost_seconds: BTreeMap<u32, u64>,
     /// Kubernetes nodes that a new pod could use, if a volume may be lost: those that are ready and have neither a cordon nor a taint.

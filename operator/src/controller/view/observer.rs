@@ -43,6 +43,8 @@ pub struct Observer {
     owner: String,
     nodes: Nodes,
     missing_pods: MissingPods,
+    /// Since when a pod of the StatefulSet has no PVC.
+    claimless_since: Option<Instant>,
     machines: Machines,
     strays_deleted: BTreeMap<u32, u32>,
     /// UID of a StatefulSet that was deleted without its pods: they belong to its successor.
@@ -61,6 +63,7 @@ impl Observer {
             owner: String::new(),
             nodes: Nodes::new(dialer, Arc::clone(&wake)),
             missing_pods: MissingPods::default(),
+            claimless_since: None,
             machines: Machines::new(wake),
             strays_deleted: BTreeMap::new(),
             replaced_set: None,
@@ -109,6 +112,9 @@ impl Observer {
             status.is_none_or(|status| status.cluster_id != 0)
         });
         let replicas = observed.stateful_set.as_ref().map_or(0, |set| set.replicas);
+        let is_claimless = (1..=replicas).any(|node| !observed.claims.contains_key(&node));
+        self.claimless_since = is_claimless.then(|| self.claimless_since.unwrap_or_else(Instant::now));
+        observed.claimless_seconds = self.claimless_since.map_or(0, |since| since.elapsed().as_secs());
         let missing = (1..=replicas).any(|node| !observed.pods.contains_key(&node));
         let Key { namespace, name } = &self.key;
         observed.creation_error = self

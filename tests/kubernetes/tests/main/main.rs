@@ -99,6 +99,8 @@ const TESTS: &[Test] = &[
     test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
     test!(storage::full_disks_are_reported_and_replaced_during_the_outage),
     test!(storage::a_filling_volume_grows_once_its_class_allows_that),
+    test!(storage::refused_growth_keeps_no_member_from_returning),
+    test!(storage::an_infeasible_request_is_reported_and_can_be_lowered),
     test!(storage::a_terminating_volume_is_saved_and_the_storage_class_changes),
     test!(printed::every_printed_command_runs),
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),

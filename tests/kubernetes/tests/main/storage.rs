@@ -17,6 +17,9 @@ use test_support::wait::poll;
 /// The operator waits for five minutes at least.
 const REPLACED_WITHIN: Duration = Duration::from_mins(10);
 
+const RESIZE: &str = "StorageResizeUnsupported";
+const REQUEST: &str = "/spec/resources/requests/storage";
+
 /// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, unless the host is busy.
 const LOAD: [&str; 6] = [
     "bench",
@@ -56,7 +59,7 @@ pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Im
     if installed.object("storageclass", class).unwrap()["allowVolumeExpansion"] != true {
         replace_as_advised(&cluster, "Degraded");
         for _ in 0..2 {
-            replace_as_advised(&cluster, "StorageResizeUnsupported");
+            replace_as_advised(&cluster, RESIZE);
         }
     }
     cluster.until_ready(3);
@@ -67,7 +70,6 @@ pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Im
 /// The test needs no driver that expands volumes. Without one, the step stays in progress, as it does while a cloud delays it.
 pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images) {
     const NEARLY_FULL: &str = "VolumeNearlyFull";
-    const REQUEST: &str = "/spec/resources/requests/storage";
     const ROUNDS_MAX: u32 = 40;
     let installed = Installation::new("growth", images);
     let class = Class::without_expansion(&installed);
@@ -94,30 +96,122 @@ pub(crate) fn a_filling_volume_grows_once_its_class_allows_that(images: &Images)
 
     cluster.patch(&json!({"storage": {"maxSize": "512Mi"}}));
     cluster.until_reason(NEARLY_FULL, true, "CannotGrow");
-    cluster.until("StorageResizeUnsupported", true);
+    cluster.until(RESIZE, true);
 
-    let allow = r#"--patch={"allowVolumeExpansion":true}"#;
-    installed.kubectl(&["patch", "storageclass", &class.0, allow]);
+    class.allow_expansion(&installed);
     // A change of the spec ends the pause after the refusal.
     cluster.patch(&json!({"storage": {"maxSize": "1Gi"}}));
-    let until_doubled = |kind: &str, name: &str, pointer: &str| {
-        eventually(&format!("twice the size in {kind} {name}"), || {
-            let size = installed.object(kind, name)?.pointer(pointer).cloned();
-            (size == Some(json!("128Mi")))
-                .then_some(())
-                .ok_or_else(|| format!("{size:?}"))
-        });
-    };
-    until_doubled("pvc", "data-demo-0", REQUEST);
-    cluster.until("StorageResizeUnsupported", false);
-    until_doubled(
-        "statefulset",
-        "demo",
-        &format!("/spec/volumeClaimTemplates/0{REQUEST}"),
-    );
+    until_sizes(&installed, &["128Mi"], "128Mi");
+    cluster.until(RESIZE, false);
     assert_eq!(cluster.text("/spec/storage/size").unwrap(), "64Mi");
     assert_eq!(cluster.pod_uids(), pods);
     cluster.delete();
+}
+
+pub(crate) fn refused_growth_keeps_no_member_from_returning(images: &Images) {
+    let installed = Installation::new("limits", images);
+    let class = Class::without_expansion(&installed);
+    let limit = |kind: &str, spec: Value| {
+        let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "disks"}, "spec": spec});
+        installed.apply(&object).unwrap();
+    };
+    let quota = |size: &str| limit("ResourceQuota", json!({"hard": {"requests.storage": size}}));
+    let mut spec = small(3);
+    spec["storage"]["size"] = json!("64Mi");
+    spec["storage"]["storageClassName"] = json!(class.0);
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    quota("192Mi");
+    limit(
+        "LimitRange",
+        json!({"limits": [{"type": "PersistentVolumeClaim", "max": {"storage": "128Mi"}}]}),
+    );
+    cluster.until_ready(3);
+
+    cluster.patch(&json!({"storage": {"size": "256Mi"}}));
+    let message = cluster.until_degraded("Forbidden").message;
+    assert!(
+        message.contains("LimitRange") && !message.contains("class"),
+        "{message}"
+    );
+    cluster.until_reason(RESIZE, false, "NotAllowed");
+    cluster.replace_member(3);
+    cluster.until_ready(3);
+    assert!(
+        !cluster
+            .event_reasons()
+            .contains(&"StatefulSetReplaced".to_owned())
+    );
+
+    // The refusal of the class hides that of the quota.
+    cluster.patch(&json!({"storage": {"size": "128Mi"}}));
+    until_sizes(&installed, &["64Mi"; 3], "128Mi");
+    cluster.replace_member(3);
+    cluster.until_ready(3);
+    let message = cluster.until_reason(RESIZE, true, "Refused").message;
+    assert!(
+        message.contains("raise the quota") && !message.contains("kubectl delete"),
+        "{message}"
+    );
+
+    // The quota lets one volume grow.
+    class.allow_expansion(&installed);
+    quota("256Mi");
+    until_sizes(&installed, &["128Mi", "64Mi", "64Mi"], "64Mi");
+    cluster.replace_member(3);
+    cluster.delete();
+}
+
+/// The test plays the driver, and so needs a class whose volumes nothing else expands.
+pub(crate) fn an_infeasible_request_is_reported_and_can_be_lowered(images: &Images) {
+    let installed = Installation::new("infeasible", images);
+    let class = Class::without_expansion(&installed);
+    class.allow_expansion(&installed);
+    let mut spec = small(1);
+    spec["storage"]["storageClassName"] = json!(class.0);
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(1);
+    cluster.patch(&json!({"storage": {"size": "1Gi"}}));
+    until_sizes(&installed, &["1Gi"], "1Gi");
+    let failed = json!({"status": {
+        "allocatedResources": {"storage": "1Gi"},
+        "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"},
+        "conditions": [{"type": "ControllerResizeError", "status": "True", "message": "too large"}],
+    }});
+    installed.kubectl(&[
+        "patch",
+        "pvc/data-demo-0",
+        "--subresource=status",
+        "--patch",
+        &failed.to_string(),
+    ]);
+    let message = cluster.until_reason(RESIZE, true, "Infeasible").message;
+    assert!(message.contains("too large"), "{message}");
+    until_sizes(&installed, &["1Gi"], "256Mi");
+
+    cluster.patch(&json!({"storage": {"size": "512Mi"}}));
+    until_sizes(&installed, &["512Mi"], "512Mi");
+    let lower = r#"--patch={"spec":{"resources":{"requests":{"storage":"300Mi"}}}}"#;
+    installed.kubectl(&["patch", "pvc/data-demo-0", lower]);
+    cluster.until_reason(RESIZE, false, "RequestLowered");
+    until_sizes(&installed, &["300Mi"], "300Mi");
+    cluster.delete();
+}
+
+/// Waits until the PVCs, sorted as text, and the PVC template of the cluster `demo` request these sizes.
+fn until_sizes(installed: &Installation, claims: &[&str], template: &str) {
+    let request = |claim: &Value| claim.pointer(REQUEST).and_then(Value::as_str).unwrap().to_owned();
+    eventually(
+        &format!("PVCs of {claims:?} and a template of {template}"),
+        || {
+            let set = installed.object("statefulset", "demo")?;
+            let of_set = request(&set["spec"]["volumeClaimTemplates"][0]);
+            let mut sizes: Vec<String> = installed.objects("pvc", "")?.iter().map(request).collect();
+            sizes.sort();
+            (sizes == claims && of_set == template)
+                .then_some(())
+                .ok_or_else(|| format!("{sizes:?} and {of_set}"))
+        },
+    );
 }
 
 /// A copy of the default storage class, which one test may change.
@@ -134,6 +228,11 @@ impl Class {
         copy["allowVolumeExpansion"] = json!(false);
         installed.apply(&copy).unwrap();
         Self(installed.namespace().to_owned())
+    }
+
+    fn allow_expansion(&self, installed: &Installation) {
+        let allow = r#"--patch={"allowVolumeExpansion":true}"#;
+        installed.kubectl(&["patch", "storageclass", &self.0, allow]);
     }
 }
 
@@ -198,7 +297,7 @@ pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images
     if let Some(other) = classes.split_whitespace().find(|class| *class != present) {
         cluster.patch(&json!({"storage": {"storageClassName": other}}));
         for _ in 0..3 {
-            replace_as_advised(&cluster, "StorageResizeUnsupported");
+            replace_as_advised(&cluster, RESIZE);
         }
         cluster.until_ready(3);
         cluster.until("Stalled", false);

@@ -120,6 +120,7 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
     world.set_spec("replicas: 3\nstorage: {size: 1024Mi}");
     assert_eq!(world.next_step(), "", "that is the same size");
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
+    world.observed.growth_refusal = Some(GrowthRefusal::Class);
     assert_eq!(world.next_step(), "replace demo for 2Gi");
     world.observed.stateful_set.as_mut().unwrap().deleting = true;
     assert!(world.next_step().starts_with("waits"), "{}", world.next_step());

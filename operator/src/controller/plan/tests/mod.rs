@@ -23,6 +23,6 @@ use raftlog_proto::v1::Role;
 use super::*;
 use crate::controller::fixture::{CLUSTER_ID, World, first_record, member};
 use crate::controller::view::LastStatus;
-use crate::controller::view::claim::ClaimView;
+use crate::controller::view::claim::{ClaimView, GrowthRefusal};
 use crate::controller::view::container::Problem;
 use crate::resources::Kind;

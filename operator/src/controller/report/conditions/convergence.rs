@@ -61,7 +61,7 @@ impl Context<'_> {
     fn refused_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| LASTING.contains(&failure.reason))?;
-        Some(stalled(failure.reason, &failure.message))
+        Some(stalled(failure.reason, self.with_remedy(failure)))
     }
 
     fn refused_pods(&self) -> Option<ConditionState> {

@@ -1,11 +1,11 @@
 //! Condition Degraded: the most urgent problem. It covers the other conditions, so that users need a single alert.
 
-use super::resize::is_resize_refusal;
 use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, degraded_by, word};
 use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
+use crate::controller::view::claim::GrowthRefusal;
 use crate::text::excerpt;
 use kube::ResourceExt as _;
 
@@ -59,8 +59,12 @@ impl Context<'_> {
 
     fn failed_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
-        let failure = failures.find(|failure| !is_resize_refusal(failure))?;
-        Some(degraded_by(failure.reason, failure.message.clone()))
+        let failure = failures.find(|failure| match failure.growth_refusal() {
+            Some(GrowthRefusal::Class) => false,
+            Some(GrowthRefusal::Policy) => self.observed.creation_error.is_none(),
+            None => true,
+        })?;
+        Some(degraded_by(failure.reason, self.with_remedy(failure)))
     }
 
     pub(super) fn pods_not_created(&self) -> Option<ConditionState> {

@@ -38,16 +38,14 @@ impl Context<'_> {
 
     /// The reason, and the end of the message, for the PVC of a volume that is nearly full.
     fn state_of_growth(&self, claim: Option<&ClaimView>) -> (&'static str, String) {
-        if let Some(failure) = self
-            .failures
-            .reported()
-            .find(|failure| failure.step == Step::GROW)
-        {
-            return ("CannotGrow", format!("volumes cannot grow: {}", failure.message));
+        if let Some(obstacle) = self.growth_obstacle() {
+            return ("CannotGrow", format!("volumes cannot grow: {obstacle}"));
         }
         let spec = &self.desired.cluster.spec;
         let is_planned = !spec.paused && self.plan.chores.iter().any(|step| step.label() == Step::GROW);
-        if let Some(claim) = claim.filter(|claim| is_planned || claim.is_growing()) {
+        if let Some(claim) =
+            claim.filter(|claim| is_planned || (claim.is_growing() && claim.infeasible().is_none()))
+        {
             let advice = format!(
                 "PVC {} waits for a larger volume: if this lasts, read its Events, as the provider may delay the change or need a \
                  restart of the pod",

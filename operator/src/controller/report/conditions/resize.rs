@@ -1,14 +1,15 @@
 //! Condition StorageResizeUnsupported: volumes cannot get the size or the storage class of the spec, and the ways out.
 
+use kube::ResourceExt as _;
 use raftlog_proto::v1::Member;
 
 use super::Context;
 use super::lost::{Deletion, replacement};
 use crate::controller::apply::failures::Failure;
 use crate::controller::plan::step::Step;
-use crate::controller::plan::{claim_template, growth};
+use crate::controller::plan::{claim_template, growth, requests};
 use crate::controller::report::condition::ConditionState;
-use crate::controller::view::claim::ClaimView;
+use crate::controller::view::claim::{ClaimView, GrowthRefusal};
 use crate::quantity::bytes;
 
 const RESIZE_UNSUPPORTED: &str = "StorageResizeUnsupported";
@@ -38,49 +39,119 @@ impl Context<'_> {
             );
             return ConditionState::new(RESIZE_UNSUPPORTED, true, "ClassDiffers", message);
         }
-        let Some(failure) = self.resize_refusal() else {
-            if let Some(claim) = of_other_class {
-                let message = format!(
-                    "PVC {} keeps storage class {}: only new PVCs get spec.storage.storageClassName",
-                    claim.name,
-                    claim.class.as_deref().unwrap_or("\"\"")
-                );
-                return ConditionState::new(RESIZE_UNSUPPORTED, false, "ClassKept", message);
-            }
-            return ConditionState::new(
-                RESIZE_UNSUPPORTED,
-                false,
-                "NotRefused",
-                "no resize of a volume was refused",
+        let state =
+            |is, reason, message: String| ConditionState::new(RESIZE_UNSUPPORTED, is, reason, message);
+        if let Some(failure) = self.refusal_by(GrowthRefusal::Class) {
+            let message = format!(
+                "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{}{replace}",
+                failure.message,
+                self.way_back()
             );
-        };
-        let back = self.smallest_volume().map_or_else(String::new, |previous| {
+            return state(true, "Refused", message);
+        }
+        if let Some(message) = self.infeasible_growth() {
+            return state(true, "Infeasible", message);
+        }
+        if let Some(failure) = self.refusal_by(GrowthRefusal::Policy) {
+            return state(false, "NotAllowed", self.with_remedy(failure));
+        }
+        if let Some(message) = self.lowered_request() {
+            return state(false, "RequestLowered", message);
+        }
+        if let Some(claim) = of_other_class {
+            let message = format!(
+                "PVC {} keeps storage class {}: only new PVCs get spec.storage.storageClassName",
+                claim.name,
+                claim.class.as_deref().unwrap_or("\"\"")
+            );
+            return state(false, "ClassKept", message);
+        }
+        state(false, "NotRefused", "no resize of a volume was refused".into())
+    }
+
+    /// The failure with that cause, if that cause keeps volumes from growing.
+    fn refusal_by(&self, cause: GrowthRefusal) -> Option<&Failure> {
+        let mut failures = self.failures.reported();
+        let failure = failures.find(|failure| failure.growth_refusal() == Some(cause));
+        failure.filter(|_| self.failures.growth_refusal() == Some(cause))
+    }
+
+    /// The message of a failure. The API server names the rule that refuses a larger volume, but no remedy.
+    pub(super) fn with_remedy(&self, failure: &Failure) -> String {
+        if failure.growth_refusal() != Some(GrowthRefusal::Policy) {
+            return failure.message.clone();
+        }
+        format!(
+            "{}; change the quota, LimitRange, policy or RBAC role that refuses it, and the operator retries{}",
+            failure.message,
+            self.way_back()
+        )
+    }
+
+    /// The end of a message, which says how to give growth up.
+    fn way_back(&self) -> String {
+        self.smallest_volume().map_or_else(String::new, |previous| {
             if self.desired.cluster.spec.storage.max_size.is_some() {
                 format!("; or set both spec.storage.size and maxSize to {previous}")
             } else {
                 format!("; or return to spec.storage.size {previous}")
             }
-        });
-        let message = format!(
-            "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{back}{replace}",
-            failure.message
-        );
-        ConditionState::new(RESIZE_UNSUPPORTED, true, "Refused", message)
+        })
     }
 
-    fn resize_refusal(&self) -> Option<&Failure> {
-        self.failures
-            .reported()
-            .find(|failure| is_resize_refusal(failure))
+    /// Why volumes do not get their size, and what to do.
+    pub(super) fn growth_obstacle(&self) -> Option<String> {
+        let mut failures = self.failures.reported();
+        let failure = failures.find(|failure| failure.step == Step::GROW);
+        self.postponed_growth()
+            .or_else(|| failure.map(|failure| self.with_remedy(failure)))
+            .or_else(|| self.infeasible_growth())
+            .or_else(|| self.lowered_request())
+    }
+
+    fn postponed_growth(&self) -> Option<String> {
+        let node = requests::node_without_claim(self.desired, self.observed)
+            .filter(|_| !self.plan.postponed.is_empty())?;
+        let set = self.desired.cluster.name_any();
+        Some(format!(
+            "node {node} has to get its PVC first: if this lasts, run kubectl describe statefulset {set}"
+        ))
+    }
+
+    /// A resize that the driver has given up, unless the spec has given it up too.
+    fn infeasible_growth(&self) -> Option<String> {
+        let limit = bytes(self.desired.size_limit());
+        self.wanted_claims().find_map(|claim| {
+            let error = claim.infeasible().filter(|_| claim.capacity_bytes() < limit)?;
+            Some(format!(
+                "the provider cannot give PVC {} the size {} ({error}): lower spec.storage.size and any maxSize to a size that it \
+                 supports, and the operator requests that{}",
+                claim.name,
+                claim.size.as_deref()?,
+                self.way_back()
+            ))
+        })
+    }
+
+    fn lowered_request(&self) -> Option<String> {
+        let limit = bytes(self.desired.size_limit());
+        let mut claims = self.wanted_claims();
+        let claim = claims
+            .find(|claim| requests::is_lowered(claim, self.desired) && claim.requested_bytes() < limit)?;
+        Some(format!(
+            "the request of PVC {} was lowered to {}: change spec.storage.size or maxSize to let it grow again",
+            claim.name,
+            claim.size.as_deref()?
+        ))
+    }
+
+    fn wanted_claims(&self) -> impl Iterator<Item = &ClaimView> {
+        let claims = self.observed.claims.range(..=self.desired.replicas());
+        claims.map(|(_, claim)| claim)
     }
 
     fn claim_of_other_class(&self) -> Option<&ClaimView> {
-        let mut claims = self
-            .observed
-            .claims
-            .range(..=self.desired.replicas())
-            .map(|(_, claim)| claim);
-        claims.find(|claim| self.has_other_class(claim))
+        self.wanted_claims().find(|claim| self.has_other_class(claim))
     }
 
     /// Whether a PVC has another storage class than the spec. A spec without a class accepts every class.
@@ -99,8 +170,9 @@ impl Context<'_> {
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
         let size = bytes(&growth::wanted_size(self.desired, self.observed));
-        let cannot_grow =
-            |claim: &ClaimView| self.resize_refusal().is_some() && claim.requested_bytes() < size;
+        let cannot_grow = |claim: &ClaimView| {
+            self.refusal_by(GrowthRefusal::Class).is_some() && claim.requested_bytes() < size
+        };
         let mut unfit: Vec<_> = self
             .wanted_pods()
             .filter_map(|(node, pod)| Some((node, pod?, self.observed.claims.get(&node)?)))
@@ -109,19 +181,30 @@ impl Context<'_> {
         if unfit.is_empty() {
             return None;
         }
+        if let Some(refused) = &self.observed.refused_size {
+            return Some(format!(
+                "raise the quota, as a new PVC of {refused} was not created either (see the Events of the StatefulSet), and then change \
+                 spec.storage to try again"
+            ));
+        }
         // The leader comes last.
         let leader = self.raft.leader.map(|(node, _)| node);
         unfit.sort_by_key(|(node, ..)| Some(*node) == leader);
-        let is_prepared =
-            self.observed.stateful_set.is_some() && claim_template::is_prepared(self.desired, self.observed);
+        let set = self.observed.stateful_set.as_ref();
+        let of_template = set.and_then(|set| bytes(&set.claims.as_ref()?.size));
+        let gains = |claim: &ClaimView| !cannot_grow(claim) || of_template == size;
+        let is_prepared = set.is_some() && claim_template::is_prepared(self.desired, self.observed);
         let is_any_terminating = self.observed.claims.values().any(|claim| claim.deleting);
         // A PVC without a volume holds no data.
         let next = unfit.into_iter().find(|(node, _, claim)| {
-            is_prepared && !is_any_terminating && (claim.pending || self.can_spare_volume(*node))
+            is_prepared
+                && gains(claim)
+                && !is_any_terminating
+                && (claim.pending || self.can_spare_volume(*node))
         });
         Some(match next {
             Some((_, pod, claim)) => format!(
-                "{ONE_BY_ONE}, which loses only each member's own dead letters and parked operations: {}, and wait until this message \
+                "{ONE_BY_ONE} if your quota allows them, which loses only each member's own dead letters and parked operations: {}, and wait until this message \
                  names the next",
                 replacement(&claim.name, &pod.name, Deletion::Graceful)
             ),
@@ -176,13 +259,4 @@ impl Context<'_> {
             && holders.count() > replicas / 2
             && self.history_only_on(node).is_none()
     }
-}
-
-/// Whether the storage class refuses to grow a volume. Missing RBAC permissions and exceeded quotas have the same HTTP codes, but are
-/// ordinary failures, and the API server tells them apart only in its message.
-pub(super) fn is_resize_refusal(failure: &Failure) -> bool {
-    const OTHER_REFUSALS: [&str; 2] = ["exceeded quota", "cannot patch resource"];
-    failure.step == Step::GROW
-        && matches!(failure.reason, "Forbidden" | "Refused")
-        && !OTHER_REFUSALS.iter().any(|other| failure.message.contains(other))
 }

@@ -60,16 +60,19 @@ impl Context<'_> {
 
     fn full_disks(&self) -> String {
         let pods = self.pods_with(|status| member::lack(status) == Some(Lack::Disk));
-        match self.next_replacement() {
-            Some(next) => format!(
+        match (self.next_replacement(), self.growth_obstacle()) {
+            (Some(next), _) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
             ),
-            None if self.desired.cluster.spec.storage.max_size.is_some() => {
+            (None, Some(obstacle)) => {
+                format!("the disk is full in {pods}, and the volumes cannot grow: {obstacle}")
+            }
+            (None, None) if self.desired.cluster.spec.storage.max_size.is_some() => {
                 format!(
                     "the disk is full in {pods}: VolumeNearlyFull says whether the volume grows, and what to do"
                 )
             }
-            None => format!(
+            (None, None) => format!(
                 "the disk is full in {pods}: raise spec.storage.size, or delete other files on the volume; if volumes cannot grow, raise \
                  it all the same, and this message says how to replace them"
             ),

@@ -34,6 +34,9 @@ use crate::crd::RaftClusterStatus;
 
 type Change = fn(&mut World);
 
+const CLASS: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: only dynamically provisioned pvc can be \
+                     resized and the storageclass that provisions the pvc must support resize";
+
 fn states(
     world: &World,
     failures: &Failures,
@@ -381,7 +384,7 @@ fn a_nearly_full_volume_is_a_condition_that_says_whether_it_grows() {
         assert_eq!(state.is, Some(reason != "EnoughSpace"), "{reason}");
     }
     let mut failures = Failures::default();
-    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     assert_eq!(find(&world, &failures, KIND).reason, "CannotGrow");
     let advice = find(&world, &failures, "StorageResizeUnsupported").message;
     for part in ["maxSize to 1Gi", "new volumes one at a time"] {
@@ -504,17 +507,21 @@ fn a_machine_with_a_majority_of_the_voters_is_named() {
 
 #[test]
 fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
-    const CLASS: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: only dynamically provisioned pvc can be \
-                         resized and the storageclass that provisions the pvc must support resize";
     const PERMISSION: &str = "persistentvolumeclaims \"data-demo-0\" is forbidden: User \"x\" cannot patch resource \
                               \"persistentvolumeclaims\"";
     for (reason, message, unsupported, degraded) in [
         ("Forbidden", CLASS, true, "StorageResizeUnsupported"),
         (
             "Refused",
-            "spec.resources: Invalid value",
-            true,
-            "StorageResizeUnsupported",
+            "ValidatingAdmissionPolicy denied request",
+            false,
+            "Refused",
+        ),
+        (
+            "Forbidden",
+            "maximum storage usage per PersistentVolumeClaim is 1Gi",
+            false,
+            "Forbidden",
         ),
         ("Forbidden", "exceeded quota: disks", false, "Forbidden"),
         ("Forbidden", PERMISSION, false, "Forbidden"),
@@ -526,10 +533,37 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
         let world = ready_world(3);
         let resize = find(&world, &failures, "StorageResizeUnsupported");
         assert_eq!(resize.is, Some(unsupported), "{message}");
-        for part in ["allowVolumeExpansion: true", "return to spec.storage.size 1Gi"] {
-            assert_eq!(resize.message.contains(part), unsupported, "{}", resize.message);
-        }
+        assert_eq!(
+            resize.message.contains("allowVolumeExpansion: true"),
+            unsupported,
+            "{resize:?}"
+        );
+        let is_refused = ["Forbidden", "Refused"].contains(&reason);
+        assert_eq!(
+            resize.message.contains("return to spec.storage.size 1Gi"),
+            is_refused,
+            "{resize:?}"
+        );
         assert_eq!(find(&world, &failures, "Degraded").reason, degraded, "{message}");
+    }
+}
+
+#[test]
+fn a_resize_that_the_driver_has_given_up_is_not_called_growing() {
+    for (size, request, resize, nearly_full) in [
+        ("4Gi", "4Gi", "Infeasible", "CannotGrow"),
+        ("4Gi", "2Gi", "RequestLowered", "CannotGrow"),
+        ("2Gi", "2Gi", "NotRefused", "Growing"),
+        ("1Gi", "4Gi", "NotRefused", "NoMaxSize"),
+    ] {
+        let mut world = ready_world(1);
+        world.set_spec(&format!("replicas: 1\nstorage: {{size: {size}}}"));
+        world.size_claims(request, "1Gi");
+        world.fail_resize(1, "4Gi");
+        world.fill(1, 1_000, 90);
+        let reason = |kind| find(&world, &Failures::default(), kind).reason;
+        assert_eq!(reason("StorageResizeUnsupported"), resize, "{size} {request}");
+        assert_eq!(reason("VolumeNearlyFull"), nearly_full, "{size} {request}");
     }
 }
 
@@ -537,7 +571,7 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
 #[test]
 fn a_refused_resize_names_the_next_volume_to_replace() {
     let mut failures = Failures::default();
-    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let mut world = ready_world(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     let message = |world: &World| find(world, &failures, "StorageResizeUnsupported").message;
@@ -556,7 +590,7 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
 #[test]
 fn the_next_volume_is_named_while_disks_are_full() {
     let mut failures = Failures::default();
-    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let mut world = ready_world(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     world.claim_template().size = "2Gi".into();
@@ -646,7 +680,7 @@ fn a_terminating_volume_is_reported() {
 #[test]
 fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
     let mut failures = Failures::default();
-    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", CLASS), Instant::now());
     let cases: [(u32, bool, &str, Change); 5] = [
         (3, true, "all voters have caught up", |_| {}),
         (1, false, "it is the only copy", |_| {}),
