@@ -49,11 +49,11 @@ impl Resource {
         }
     }
 
-    /// The message of the condition `Degraded`, if that is true.
+    /// The message of the condition `Degraded`, if that is true or has a notice.
     pub(super) fn problem(&self) -> Option<&str> {
         let mut conditions = self.0.pointer("/status/conditions")?.as_array()?.iter();
         let degraded =
-            conditions.find(|condition| condition["type"] == "Degraded" && condition["status"] == "True");
+            conditions.find(|condition| condition["type"] == "Degraded" && condition["reason"] != "Fine");
         degraded?.get("message")?.as_str()
     }
 }

@@ -18,6 +18,8 @@ use crate::text::excerpt;
 
 /// The label by which volumes select their Kubernetes node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
+/// The taints with which autoscalers drain a Kubernetes node.
+pub const DRAIN_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 /// The same question is asked again only after this time.
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -41,7 +43,12 @@ pub enum Machine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeBinding {
     /// It cannot leave this Kubernetes node.
-    Bound(Machine),
+    Bound {
+        /// That Kubernetes node.
+        machine: Machine,
+        /// Whether it has a cordon, or the taint of a drain.
+        is_cordoned: bool,
+    },
     /// It can move.
     Movable,
     /// The API server does not say, for this reason.
@@ -129,8 +136,8 @@ impl Machines {
 async fn ask(client: &Client, question: &Question) -> Placements {
     let mut answers = Placements::default();
     for volume in &question.volumes {
-        let answer = match machine(client, volume).await {
-            Ok(machine) => machine.map_or(VolumeBinding::Movable, VolumeBinding::Bound),
+        let answer = match binding(client, volume).await {
+            Ok(binding) => binding,
             Err(error) => VolumeBinding::Unknown(excerpt(&error.to_string())),
         };
         let failed = matches!(answer, VolumeBinding::Unknown(_));
@@ -177,18 +184,28 @@ fn is_usable(node: &Node) -> bool {
         && taints.all(|taint| taint.effect == "PreferNoSchedule")
 }
 
-async fn machine(client: &Client, volume: &str) -> Result<Option<Machine>, CallError> {
+fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().is_some_and(|spec| {
+        let mut taints = spec.taints.iter().flatten();
+        spec.unschedulable == Some(true) || taints.any(|taint| DRAIN_TAINTS.contains(&taint.key.as_str()))
+    })
+}
+
+async fn binding(client: &Client, volume: &str) -> Result<VolumeBinding, CallError> {
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     let volume = call(volumes.get_opt(volume)).await?;
     let Some(hostname) = volume.as_ref().and_then(only_hostname) else {
-        return Ok(None);
+        return Ok(VolumeBinding::Movable);
     };
     let nodes: Api<Node> = Api::all(client.clone());
     let labelled = ListParams::default()
         .labels(&format!("{HOSTNAME}={hostname}"))
         .limit(1);
     let found = call(nodes.list(&labelled)).await?;
-    Ok(Some(state(hostname, found.items.first())))
+    Ok(VolumeBinding::Bound {
+        machine: state(hostname, found.items.first()),
+        is_cordoned: found.items.iter().any(is_cordoned),
+    })
 }
 
 /// The hostname of the only Kubernetes node that can use the volume, if there is only one. Volumes of a zone outlive its Kubernetes nodes.

@@ -11,11 +11,14 @@ use crate::controller::plan::Desired;
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
 use crate::crd::status::RaftClusterStatus;
+use crate::resources::pod::revision;
 
 /// A node is reported after it has been missing for this time.
 const REPORTED_AFTER: Duration = Duration::from_secs(30);
 /// A pod may take this time to start.
 const STARTS_WITHIN_SECONDS: i64 = 120;
+/// A drained Kubernetes node may take this time to be upgraded and to boot.
+pub(super) const DRAIN_MINUTES: i64 = 15;
 
 #[derive(Debug, Clone, Copy)]
 struct Missing {
@@ -56,7 +59,7 @@ impl Absence {
             let was_reported =
                 known.is_some_and(|known| known.reported) || restores && was_unready(last_status, node);
             // A reported node is missing until it runs again, whatever happens to its pod.
-            if !was_reported && pod.is_some_and(restarts) {
+            if !was_reported && (pod.is_some_and(restarts) || is_drained(node, observed)) {
                 continue;
             }
             let since = known.map_or(now, |known| known.since);
@@ -98,6 +101,18 @@ fn restarts(pod: &PodView) -> bool {
         return pod.overdue_seconds == 0;
     }
     pod.age_seconds < STARTS_WITHIN_SECONDS
+}
+
+/// Whether the pod waits for the end of a drain, and not for too long. With a new template or without a volume, the cause may be another.
+pub(super) fn is_drained(node: u32, observed: &Observed) -> bool {
+    let (Some(pod), Some(claim)) = (observed.pods.get(&node), observed.claims.get(&node)) else {
+        return false;
+    };
+    let good = observed.record.good_template.as_ref();
+    pod.meets_cordon
+        && pod.age_seconds < DRAIN_MINUTES * 60
+        && claim.is_bound()
+        && good.is_none_or(|good| revision(good) == pod.revision.as_deref())
 }
 
 fn reports_missing(status: &RaftClusterStatus) -> bool {

@@ -191,22 +191,41 @@ impl Observer {
         };
         let answers = self.machines.update(&self.client, &question, Instant::now());
         observed.usable_machines.clone_from(&answers.usable);
-        for claim in observed.claims.values_mut() {
-            let answer = claim.volume.as_ref();
-            match answer.and_then(|volume| answers.by_volume.get(volume)) {
-                Some(VolumeBinding::Bound(Machine::Gone(name))) => {
+        for (node, claim) in &mut observed.claims {
+            let answer = claim
+                .volume
+                .as_ref()
+                .and_then(|volume| answers.by_volume.get(volume));
+            if let Some(VolumeBinding::Bound {
+                is_cordoned: false, ..
+            }) = answer
+                && let Some(pod) = observed.pods.get_mut(node)
+            {
+                pod.meets_cordon = false;
+            }
+            match answer {
+                Some(VolumeBinding::Bound {
+                    machine: Machine::Gone(name),
+                    ..
+                }) => {
                     claim.machine = Some(LostMachine {
                         name: name.clone(),
                         silent_seconds: None,
                     });
                 }
-                Some(VolumeBinding::Bound(Machine::Silent(name, since))) => {
+                Some(VolumeBinding::Bound {
+                    machine: Machine::Silent(name, since),
+                    ..
+                }) => {
                     claim.machine = Some(LostMachine {
                         name: name.clone(),
                         silent_seconds: Some(seconds_since(Some(&Time(*since)), now)),
                     });
                 }
-                Some(VolumeBinding::Bound(Machine::Responds(name))) => claim.responding = Some(name.clone()),
+                Some(VolumeBinding::Bound {
+                    machine: Machine::Responds(name),
+                    ..
+                }) => claim.responding = Some(name.clone()),
                 Some(VolumeBinding::Movable) => claim.movable = true,
                 Some(VolumeBinding::Unknown(error)) => observed.machines_error = Some(error.clone()),
                 None => {}

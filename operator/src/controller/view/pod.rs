@@ -1,7 +1,7 @@
 //! A pod, and the problems that keep it from running.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use kube::ResourceExt as _;
 use raftlog_net::home::Home;
 use raftlog_proto::v1::{Member, NodeStatus};
@@ -12,11 +12,15 @@ use super::restore::RestoreEnd;
 use super::state_machine::StateMachineView;
 use super::tls::reported;
 use crate::ca::Reported;
+use crate::controller::observe::machines::DRAIN_TAINTS;
 use crate::controller::observe::nodes::NodeReport;
 use crate::resources::bootstrap;
 use crate::resources::meta::{COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, ROLE};
 use crate::resources::state_machine::NAME as STATE_MACHINE;
 use crate::text::excerpt;
+
+/// The scheduler's words for a cordon. They need no permission to read Kubernetes nodes.
+const CORDON: &str = "were unschedulable";
 
 /// A pod.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -49,7 +53,7 @@ pub struct PodView {
     pub unlabelled: bool,
     /// Its address.
     pub ip: Option<String>,
-    /// Time since its creation.
+    /// Time since it was scheduled, or else since its creation. A pod that has waited for a drain still needs time to start.
     pub age_seconds: i64,
     /// The time for which it has not been ready; 0 while it is ready.
     pub unready_seconds: i64,
@@ -57,6 +61,8 @@ pub struct PodView {
     pub overdue_seconds: i64,
     /// The Kubernetes node that it is scheduled to.
     pub machine: Option<String>,
+    /// Whether the scheduler finds no place for it, and names a cordon that may be on the Kubernetes node of its volume.
+    pub meets_cordon: bool,
     /// Whether its node's container has passed its startup probe.
     pub started: bool,
     /// Why its node or its replicator does not run.
@@ -82,7 +88,11 @@ impl PodView {
         let ip = status.and_then(|status| status.pod_ip.clone());
         let ready_condition = conditions.iter().find(|condition| condition.type_ == "Ready");
         let ready = ready_condition.is_some_and(|condition| condition.status == "True");
-        let age_seconds = seconds_since(created, now);
+        let scheduled = conditions
+            .iter()
+            .find(|one| one.type_ == "PodScheduled" && one.status == "True");
+        let scheduled_at = scheduled.and_then(|condition| condition.last_transition_time.as_ref());
+        let age_seconds = seconds_since(scheduled_at.or(created), now);
         let unready_since = ready_condition.and_then(|condition| condition.last_transition_time.as_ref());
         let problem = problem(pod, age_seconds);
         let (node, unreachable) = match report {
@@ -115,6 +125,7 @@ impl PodView {
             // The deletion timestamp includes the grace period.
             overdue_seconds: seconds_since(pod.metadata.deletion_timestamp.as_ref(), now),
             machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            meets_cordon: conditions.iter().any(names_cordon),
             started: node_started(pod),
             problem,
             state_machine: StateMachineView::new(pod, age_seconds, now),
@@ -175,6 +186,15 @@ fn node_started(pod: &Pod) -> bool {
         .and_then(|status| status.container_statuses.as_deref());
     let mut statuses = statuses.unwrap_or_default().iter();
     statuses.any(|status| status.name == "node" && status.started == Some(true))
+}
+
+fn names_cordon(condition: &PodCondition) -> bool {
+    let message = condition.message.as_deref().unwrap_or_default();
+    condition.type_ == "PodScheduled"
+        && DRAIN_TAINTS
+            .iter()
+            .chain([&CORDON])
+            .any(|words| message.contains(words))
 }
 
 fn copy_of(pod: &Pod) -> Option<Home> {
@@ -289,6 +309,15 @@ mod tests {
             };
             assert_eq!(pod.is_down(), expected, "{pod:?}");
         }
+    }
+
+    #[test]
+    fn the_time_to_start_begins_when_a_pod_is_scheduled() {
+        let pod = pod("metadata: {creationTimestamp: '2001-09-09T01:00:00Z'}\n\
+             status: {conditions: [{type: PodScheduled, status: 'True', lastTransitionTime: '2001-09-09T01:48:15Z'}], \
+             containerStatuses: [{name: node, state: {waiting: {reason: ContainerCreating}}}]}");
+        assert_eq!(pod.age_seconds, 5);
+        assert_eq!(pod.problem, None);
     }
 
     #[test]

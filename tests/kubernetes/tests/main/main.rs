@@ -12,6 +12,7 @@ use libtest_mimic::Trial;
 use test_support::harness;
 use test_support::requirements::unsupported;
 
+mod advice;
 mod applications;
 mod archives;
 mod backups;
@@ -107,6 +108,7 @@ const TESTS: &[Test] = &[
     test!(consumers::conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore),
     test!(network_policies::policies_admit_the_cluster_and_its_clients_and_no_other_pod),
     // These run alone.
+    test!(advice::a_drain_is_told_from_a_loss),
     test!(consumers::two_teams_get_everything_through_an_outage_and_a_crash),
     test!(consumers::a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing),
     test!(life::a_cluster_is_scaled_and_repaired_under_load),

@@ -15,7 +15,7 @@ pub const NO_MAJORITY: &str = "NoMajority";
 
 impl Context<'_> {
     /// Whether clients can submit operations.
-    fn is_available(&self) -> bool {
+    pub(super) fn is_available(&self) -> bool {
         self.has_majority() && self.refusal().is_none()
     }
 

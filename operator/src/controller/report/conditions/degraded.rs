@@ -52,6 +52,7 @@ impl Context<'_> {
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.other_condition())
             .or_else(|| self.finding.filter(|finding| finding.is == Some(true)).cloned())
+            .or_else(|| self.drained_pod())
             .or_else(|| self.filling_disks())
             .or_else(|| self.finding.cloned())
             .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))
@@ -98,9 +99,9 @@ impl Context<'_> {
 
     fn failing_pod(&self) -> Option<ConditionState> {
         self.wanted_pods().find_map(|(node, pod)| {
-            let pod = pod.filter(|pod| pod.age_seconds >= START_SECONDS)?;
+            let pod = pod.filter(|pod| pod.age_seconds >= START_SECONDS && !self.is_routine_drain(node))?;
             let problem = pod.problem.as_ref()?;
-            let way_out = self.if_bound_elsewhere(node, pod);
+            let way_out = self.if_unschedulable(node, pod);
             let message = format!(
                 "pod {}: {}{}; {}",
                 pod.name,

@@ -1,7 +1,8 @@
-//! Lost Kubernetes nodes and volumes, as parts of the condition Degraded, and the way to replace their members.
+//! Drained or lost Kubernetes nodes and lost volumes, as parts of the condition Degraded, and the way to replace their members.
 
 use super::{Context, degraded_by};
 use crate::controller::plan::lost_volumes::{has_free_machine, lost};
+use crate::controller::report::absence::{DRAIN_MINUTES, is_drained};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
 
@@ -51,21 +52,53 @@ impl Context<'_> {
         format!("follow 'Lost Kubernetes nodes' in docs/operating/volumes.md, {why}")
     }
 
-    /// The next step if the pod is unschedulable because its volume is on a Kubernetes node that is not available.
-    pub(super) fn if_bound_elsewhere(&self, node: u32, pod: &PodView) -> Option<String> {
+    /// Whether a pod waits for a drained Kubernetes node while the others serve. A node that was missing before is no such case.
+    pub(super) fn is_routine_drain(&self, node: u32) -> bool {
+        is_drained(node, self.observed) && self.missing != Some(node) && self.is_available()
+    }
+
+    /// A notice, because a drain is no fault.
+    pub(super) fn drained_pod(&self) -> Option<ConditionState> {
+        let (node, pod) = self
+            .wanted_pods()
+            .find(|(node, _)| self.is_routine_drain(*node))?;
+        let message = format!(
+            "pod {} waits for a drained Kubernetes node, which counts as a fault after {DRAIN_MINUTES} minutes: {}",
+            pod?.name,
+            self.after_drain(node)
+        );
+        Some(ConditionState::new("Degraded", false, "Draining", message))
+    }
+
+    fn after_drain(&self, node: u32) -> String {
+        let claim = self.observed.claims.get(&node);
+        let silent = claim.and_then(|claim| Some(claim.machine.as_ref()?.name.as_str()));
+        let responding = claim.and_then(|claim| claim.responding.as_deref());
+        let machine = responding.or(silent).unwrap_or("NAME");
+        format!("after the maintenance, run kubectl uncordon {machine}, and the member returns with its data")
+    }
+
+    /// The next step if the pod is unschedulable because of a cordon, or because its volume is on a Kubernetes node that is not available.
+    pub(super) fn if_unschedulable(&self, node: u32, pod: &PodView) -> Option<String> {
         let problem = pod.problem.as_ref()?;
+        let claim = self.observed.claims.get(&node).filter(|claim| !claim.pending)?;
+        if pod.meets_cordon && claim.machine.is_none() {
+            return Some(format!(
+                "if its Kubernetes node is drained: {}; otherwise make room for the pod, or see 'Lost Kubernetes nodes' in docs/operating/volumes.md",
+                self.after_drain(node)
+            ));
+        }
         let is_bound = BOUND_ELSEWHERE.iter().any(|part| problem.message.contains(part));
         if !is_bound {
             return None;
         }
-        let claim = self.observed.claims.get(&node);
-        if let Some(machine) = claim.and_then(|claim| claim.responding.as_ref()) {
+        if let Some(machine) = &claim.responding {
             return Some(format!(
                 "its volume is on Kubernetes node {machine}, which responds: run kubectl uncordon {machine}, or make room on it"
             ));
         }
         Some(format!(
-            "if the Kubernetes node of its volume is permanently lost, {}",
+            "start or uncordon the Kubernetes node of its volume, or make room on it. Only if it is permanently lost, {}",
             self.replace(node, pod, Deletion::Graceful)
         ))
     }

@@ -467,6 +467,40 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     check(&world, "Unschedulable", [COMMANDS, "nodes is forbidden"]);
 }
 
+#[test]
+fn a_drain_is_a_fault_only_if_it_lasts_or_stops_the_cluster() {
+    let cases: [(i64, Change, &str); 5] = [
+        (30, |_| {}, "Draining"),
+        (899, |_| {}, "Draining"),
+        (900, |_| {}, "Unschedulable"),
+        (30, |world| world.disconnect(2), "Unschedulable"),
+        (
+            30,
+            |world| world.pod(3).revision = Some("untried".into()),
+            "Unschedulable",
+        ),
+    ];
+    for (age_seconds, change, reason) in cases {
+        let mut world = ready_world(3);
+        world.disconnect(3);
+        world.pod(3).age_seconds = age_seconds;
+        world.pod(3).meets_cordon = true;
+        world.pod(3).problem = Some(Problem {
+            reason: "Unschedulable".into(),
+            message: "2 node(s) didn't match PersistentVolume's node affinity".into(),
+            of_container: false,
+        });
+        change(&mut world);
+        let state = find(&world, &Failures::default(), "Degraded");
+        assert_eq!(state.reason, reason, "{state:?}");
+        assert_eq!(state.is, Some(reason != "Draining"));
+        assert!(
+            state.message.contains("uncordon") && !state.message.contains("delete"),
+            "{state:?}"
+        );
+    }
+}
+
 /// Its volume is not lost.
 #[test]
 fn a_drained_machine_is_to_be_uncordoned() {

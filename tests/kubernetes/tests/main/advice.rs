@@ -1,0 +1,46 @@
+//! What the operator and `explain` advise when wrong advice would cost data.
+
+use std::time::{Duration, Instant};
+
+use kubernetes_tests::cordon::Cordon;
+use kubernetes_tests::installation::Installation;
+use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::requirements::Images;
+use kubernetes_tests::wait::eventually;
+
+use crate::plugin::Shell;
+
+/// Any other pod that does not start is reported within this time.
+const MAINTENANCE: Duration = Duration::from_secs(35);
+
+pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
+    let installed = Installation::alone("drain", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+    cluster.until_ready(3);
+    let shell = Shell::new(&installed);
+    let machine = installed.kubectl(&["get", "pod/demo-2", "--output=jsonpath={.spec.nodeName}"]);
+    let cordon = Cordon::of(&installed, vec![machine.clone()]);
+    let only_pod = "--pod-selector=statefulset.kubernetes.io/pod-name=demo-2";
+    installed.kubectl(&[
+        "drain",
+        &machine,
+        only_pod,
+        "--delete-emptydir-data",
+        "--timeout=2m",
+    ]);
+    let drained = Instant::now();
+    cluster.until_reason("Degraded", false, "Draining");
+    shell.expect("explain demo", 1, "kubectl uncordon");
+    eventually("the end of the maintenance", || {
+        let degraded = cluster.condition("Degraded")?;
+        assert!(
+            !degraded.is && !degraded.message.contains("delete"),
+            "{degraded:?}"
+        );
+        (drained.elapsed() >= MAINTENANCE)
+            .then_some(())
+            .ok_or(degraded.message)
+    });
+    drop(cordon);
+    cluster.until_ready(3);
+}
