@@ -176,7 +176,10 @@ fn given_view(answer: EndpointStatus, silent: &[Member]) -> Observation {
 /// The view of a member that another member lists. Seen from here, its address may lead to another process, or nowhere.
 fn found_view((endpoint, status): EndpointStatus, member: &Member) -> Observation {
     let status = status.and_then(|status| {
-        if status.member_id == member.member_id {
+        let has_lost_data = status.cluster_id == 0
+            && status.node == member.node
+            && status.peer_address == member.peer_address;
+        if status.member_id == member.member_id || has_lost_data {
             Ok(status)
         } else {
             Err(NoStatus::new(

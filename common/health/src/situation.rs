@@ -319,6 +319,16 @@ impl<'a> Situation<'a> {
         })
     }
 
+    /// The numbers of the voters that have lost their data, if the others are no majority.
+    pub(crate) fn lost_majority(&self) -> Option<Vec<u32>> {
+        let voters = self.configuration.iter().filter(|member| member.voter);
+        let lost: Vec<u32> = voters
+            .map(|voter| voter.node)
+            .filter(|node| self.has_lost_data(*node))
+            .collect();
+        (!lost.is_empty() && self.voters - lost.len() < self.majority()).then_some(lost)
+    }
+
     /// Whether writes continue although some voters fail, as a sentence.
     pub(crate) fn effect_on_writes(&self) -> String {
         let working = self.working_voters();

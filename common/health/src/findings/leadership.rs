@@ -18,13 +18,13 @@ pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding
         let finding = if situation.unformed.is_empty() {
             no_answer(situation, advice)
         } else {
-            not_formed(situation)
+            not_formed(situation, advice)
         };
         return vec![finding];
     }
     let without_leader = match situation.writes() {
-        Writes::NoLeader => Some(no_leader(situation)),
-        Writes::NoMajority => Some(no_majority(situation)),
+        Writes::NoLeader => Some(no_leader(situation, advice)),
+        Writes::NoMajority => Some(no_majority(situation, advice)),
         Writes::Continue | Writes::Unknown | Writes::NoSpace(_) | Writes::Stalled => None,
     };
     different_clusters(situation)
@@ -84,11 +84,16 @@ fn no_answer(situation: &Situation<'_>, advice: Advice) -> Finding {
     }
 }
 
-fn not_formed(situation: &Situation<'_>) -> Finding {
+fn not_formed(situation: &Situation<'_>, advice: Advice) -> Finding {
     let reasons = situation
         .unformed
         .iter()
         .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
+    let next = if has_operator(&situation.unformed, advice) {
+        "`kubectl describe raft` shows whether the operator forms a new cluster, or has found the data of an earlier one lost"
+    } else {
+        "start all nodes, each with the others as --peer, and wait with `raftctl health --wait`"
+    };
     Finding {
         problem: Problem::NotFormed,
         impact: Impact::Unavailable,
@@ -98,8 +103,7 @@ fn not_formed(situation: &Situation<'_>) -> Finding {
             reasons.collect::<Vec<_>>().join("; ")
         ),
         consequence: "All requests are refused until the nodes have formed a cluster".to_owned(),
-        next: "start all nodes, each with the others as --peer, and wait with `raftctl health --wait`"
-            .to_owned(),
+        next: next.to_owned(),
     }
 }
 
@@ -131,12 +135,12 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 /// The members of a cluster answer, and none of them leads.
-fn no_leader(situation: &Situation<'_>) -> Finding {
+fn no_leader(situation: &Situation<'_>, advice: Advice) -> Finding {
     let working = situation.working_voters();
     let majority = situation.majority();
     let is_isolated = |view: &NodeStatus| situation.voters.saturating_sub(view.unreachable.len()) < majority;
     if working < majority {
-        no_majority(situation)
+        no_majority(situation, advice)
     } else if !situation.has_majority_without(|view| view.disk_stalled) {
         let stalled: Vec<&NodeStatus> = situation.voters_here().filter(|view| view.disk_stalled).collect();
         Finding {
@@ -194,10 +198,28 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
     }
 }
 
-fn no_majority(situation: &Situation<'_>) -> Finding {
+fn no_majority(situation: &Situation<'_>, advice: Advice) -> Finding {
     let working = situation.working_voters();
     let majority = situation.majority();
     let missing = majority - working;
+    let recovery = if has_operator(&situation.members, advice) {
+        "follow 'Lost majority' in docs/operating/recovery.md, which the operator never does by itself"
+    } else {
+        "`raft-node recover --data-dir DIRECTORY --as-single-voter --dry-run` shows what a remaining node holds"
+    };
+    let (consequence, next) = match situation.lost_majority() {
+        Some(lost) => (
+            format!(
+                "No leader can be elected without the data of {}, and committed operations that no other member has received are lost with them",
+                words::nodes(&lost)
+            ),
+            format!("keep the data of the remaining members, and bring the lost disks back; if that is impossible, {recovery}"),
+        ),
+        None => (
+            "All writes wait or are refused; the latest operations may be only on the disks of the missing nodes".to_owned(),
+            format!("start {missing} or more of the missing nodes; only if their disks are permanently lost, {recovery}"),
+        ),
+    };
     Finding {
         problem: Problem::NoMajority,
         impact: Impact::Unavailable,
@@ -212,12 +234,15 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
             situation.voters,
             words::either(working, "answers", "answer"),
         ),
-        consequence: "All writes wait or are refused; committed operations are safe on the disks".to_owned(),
-        next: format!(
-            "start {missing} or more of the missing nodes; only if their disks are permanently lost, \
-             `raft-node recover --data-dir DIRECTORY --as-single-voter --dry-run` shows what a remaining node holds"
-        ),
+        consequence,
+        next,
     }
+}
+
+fn has_operator(views: &[&NodeStatus], advice: Advice) -> bool {
+    views
+        .iter()
+        .any(|view| (advice.of_the_operator)(&view.client_address).is_some())
 }
 
 fn no_connection(situation: &Situation<'_>, isolated: &[&NodeStatus]) -> Finding {

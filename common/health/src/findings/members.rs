@@ -94,7 +94,11 @@ fn describe(
     let (cause, next) = match kind {
         Silence::Refused => (
             format!("{names} {is_are} not running: nothing listens there"),
-            "start it again; a node that lost its disk is replaced with `raftctl member replace NODE`",
+            if situation.working_voters() < situation.majority() {
+                "start it again with its data: without a majority, no member can be replaced"
+            } else {
+                "start it again; a node that lost its disk is replaced with `raftctl member replace NODE`"
+            },
         ),
         Silence::TimedOut => (
             format!(
@@ -218,10 +222,14 @@ fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Fi
                 view.node
             ),
             consequence: situation.effect_on_writes(),
-            next: format!(
-                "start it with its earlier data directory, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
-                view.node
-            ),
+            next: if situation.working_voters() < situation.majority() {
+                "start it with its earlier data directory or volume: without a majority, no member can be replaced".to_owned()
+            } else {
+                format!(
+                    "start it with its earlier data directory, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
+                    view.node
+                )
+            },
         };
     }
     let reason = reasons_except(view, &[]);

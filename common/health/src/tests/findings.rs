@@ -544,6 +544,36 @@ fn data_is_lost_only_if_the_member_is_gone() {
 }
 
 #[test]
+fn without_a_majority_no_replacement_and_no_safety_is_promised() {
+    let empty = |node| {
+        let mut empty = unformed(node, "waits");
+        empty.status.as_mut().unwrap().member_id += 100;
+        empty
+    };
+    let in_pods = crate::Advice {
+        of_the_operator: |_| Some(String::new()),
+        ..ADVICE
+    };
+    for (third, consequence) in [
+        (empty(3), "are lost with them"),
+        (unreachable(3), "may be only on the disks"),
+    ] {
+        let nodes = with([leaderless(1), leaderless(2), third, empty(4), empty(5)]);
+        for (advice, recovery) in [(ADVICE, "raft-node recover"), (in_pods, "'Lost majority'")] {
+            let text: String = findings(&Situation::new(&nodes), advice)
+                .iter()
+                .map(Finding::render)
+                .collect();
+            assert!(text.contains(consequence) && text.contains(recovery), "{text}");
+            assert!(
+                !text.contains("safe") && !text.contains("member replace"),
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_single_long_call_does_not_fail_a_health_check() {
     let impact = |node: Observation| {
         let nodes = with([node]);

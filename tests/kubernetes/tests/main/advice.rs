@@ -43,4 +43,19 @@ pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
     });
     drop(cordon);
     cluster.until_ready(3);
+
+    cluster.delete_volumes(1..=2);
+    let said = shell.expect("explain demo", 1, "without the data of nodes 1 and 2");
+    eventually("the same advice in the remaining pod", || {
+        let error = cluster.raftctl(3, &["explain"]).unwrap_err();
+        error
+            .contains("bring the lost disks back")
+            .then_some(())
+            .ok_or(error)
+    });
+    assert!(said.contains("'Lost majority'"), "{said}");
+    assert!(
+        !said.contains("safe") && !said.contains("member replace"),
+        "{said}"
+    );
 }

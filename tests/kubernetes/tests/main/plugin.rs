@@ -38,8 +38,8 @@ impl<'a> Shell<'a> {
         command
     }
 
-    /// Repeats `kubectl raft` with these arguments until it has the exit code and prints the text.
-    pub(crate) fn expect(&self, arguments: &str, code: i32, text: &str) {
+    /// Repeats `kubectl raft` with these arguments until it has the exit code and prints the text. Returns all that it printed.
+    pub(crate) fn expect(&self, arguments: &str, code: i32, text: &str) -> String {
         eventually(&format!("{text:?} from kubectl raft {arguments}"), || {
             let output = self
                 .command(&format!("timeout 2m kubectl raft $N {arguments}"))
@@ -48,9 +48,9 @@ impl<'a> Shell<'a> {
             let said = String::from_utf8_lossy(&output.stdout);
             let is_expected = output.status.code() == Some(code) && said.contains(text);
             is_expected
-                .then_some(())
+                .then(|| said.to_string())
                 .ok_or_else(|| format!("{}: {said}", output.status))
-        });
+        })
     }
 }
 
