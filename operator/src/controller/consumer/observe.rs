@@ -15,7 +15,7 @@ use super::ConsumerController;
 use crate::controller::observe::listener::Key;
 use crate::controller::observe::nodes::NodeReport;
 use crate::controller::observe::{ownership, status_page, stored};
-use crate::controller::view::container::{Problem, last_line};
+use crate::controller::view::container::{Problem, cause_of_end};
 use crate::controller::view::pod::PodView;
 use crate::crd::{RaftCluster, RaftConsumer};
 use crate::resources::Kind;
@@ -213,7 +213,9 @@ pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
     let ended =
         containers.find_map(|container| Some((container, container.state.as_ref()?.terminated.as_ref()?)));
     if let Some((container, end)) = ended {
-        let line = last_line(end).or(end.reason.as_deref()).unwrap_or_default();
+        let line = cause_of_end(&container.name, end)
+            .or_else(|| end.reason.clone())
+            .unwrap_or_default();
         view.problem = Some(Problem {
             reason: "CrashLoopBackOff".into(),
             message: excerpt(&format!("container {}: {line}", container.name)),

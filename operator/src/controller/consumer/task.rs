@@ -19,9 +19,11 @@ use crate::controller::observe::stored::{self, Refusal};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::step::Step;
 use crate::controller::report::debounce::Debounce;
+use crate::controller::report::memory::ReportedKills;
 use crate::controller::report::outcomes::Outcomes;
 use crate::controller::report::reporter::{CACHED_WITHIN, STATUS, apply_status, note_status};
 use crate::controller::task::{AFTER_STEP, BATCH};
+use crate::controller::view::memory::MemoryKill;
 use crate::crd::RaftConsumer;
 use crate::crd::consumer::RaftConsumerStatus;
 use crate::resources::consumer::cluster_of;
@@ -40,6 +42,7 @@ pub(super) struct Task<'a> {
     failures: Failures,
     /// The reason of the present obstacle.
     obstacle: Debounce<String>,
+    kills: ReportedKills,
     written: Option<(RaftConsumerStatus, Instant)>,
 }
 
@@ -53,6 +56,7 @@ impl<'a> Task<'a> {
             applier: Applier::new(all.shared.client.clone(), key.namespace.clone(), uid),
             failures: Failures::default(),
             obstacle: Debounce::default(),
+            kills: ReportedKills::default(),
             written: None,
         }
     }
@@ -94,6 +98,18 @@ impl<'a> Task<'a> {
         pause
     }
 
+    async fn report_memory_kills(&mut self, consumer: &RaftConsumer) {
+        let shared = &self.all.shared;
+        let pods = shared.cache.workers(self.key);
+        let kills: Vec<_> = pods
+            .iter()
+            .flat_map(|pod| MemoryKill::all_of(pod, Timestamp::now()))
+            .collect();
+        self.kills
+            .publish(&kills, &consumer.object_ref(&()), &shared.events)
+            .await;
+    }
+
     /// Returns the status and the pause.
     async fn serve(
         &mut self,
@@ -112,6 +128,7 @@ impl<'a> Task<'a> {
         let observed = self.observer.observe(self.all, self.key, &consumer).await;
         let plan = plan(&consumer, &observed, &self.all.shared.default_images.node);
         let changed = self.carry_out(&consumer, &plan, &observed).await;
+        self.report_memory_kills(&consumer).await;
         let context = Context {
             consumer: &consumer,
             observed: &observed,

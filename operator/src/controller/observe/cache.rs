@@ -121,11 +121,18 @@ impl Cache {
 
     /// The pods of a RaftConsumer, in no order.
     pub fn workers(&self, key: &Key) -> Vec<Arc<Pod>> {
+        self.pods_of(key, &[Component::Consumer])
+    }
+
+    /// The pods of these components of a resource, in no order.
+    pub fn pods_of(&self, key: &Key, components: &[Component]) -> Vec<Arc<Pod>> {
         let mut pods = self.pods.state();
         pods.retain(|pod| {
             pod.metadata.namespace.as_ref() == Some(&key.namespace)
                 && has_label(&**pod, INSTANCE, &key.name)
-                && has_label(&**pod, COMPONENT, Component::Consumer.name())
+                && components
+                    .iter()
+                    .any(|component| has_label(&**pod, COMPONENT, component.name()))
         });
         pods
     }

@@ -13,6 +13,7 @@ mod failure_message;
 pub mod findings;
 pub mod lag;
 mod members;
+pub mod memory;
 pub mod metrics;
 pub mod outcomes;
 pub mod reporter;

@@ -21,6 +21,7 @@ use super::events::Events;
 use super::executors::FailingExecutors;
 use super::findings::Findings;
 use super::lag::Lag;
+use super::memory::ReportedKills;
 use super::stall::Stall;
 use super::status;
 use super::transitions::{self, transitions};
@@ -66,6 +67,7 @@ pub struct Reporter {
     waits: Waits,
     /// The Event about an added state machine is published.
     adds_state_machine: bool,
+    kills: ReportedKills,
     written: Option<(RaftClusterStatus, Instant)>,
 }
 
@@ -85,6 +87,7 @@ impl Reporter {
             election: Election::default(),
             waits: Waits::default(),
             adds_state_machine: false,
+            kills: ReportedKills::default(),
             written: None,
         }
     }
@@ -168,6 +171,9 @@ impl Reporter {
                 self.publish(&about, kind, &reason, &message).await;
             }
         }
+        self.kills
+            .publish(&observed.memory_kills, &about, &self.events)
+            .await;
         let adds = adds_state_machine(desired, observed);
         if !std::mem::replace(&mut self.adds_state_machine, adds) && adds {
             self.publish(

@@ -18,6 +18,7 @@ use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
 use crate::controller::plan::terminating::VOLUME_TERMINATING;
+use crate::controller::view::memory::OOM_KILLED;
 use crate::crd::status::RaftClusterStatus;
 
 /// Conditions that are a problem while they are true.
@@ -48,7 +49,7 @@ const ALWAYS_REPORTED: [&str; 9] = [
     LOG_FULL,
 ];
 /// Reasons of Degraded after which another reason is worse.
-const MILD: [&str; 3] = [NODE_MISSING, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
+const MILD: [&str; 4] = [NODE_MISSING, OOM_KILLED, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
 
 /// Whether the last status does not report this refusal.
 pub fn is_new_refusal(last: &RaftClusterStatus, refusal: &Refusal) -> bool {

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::memory::lack_of_memory;
 use crate::text::excerpt;
 
 /// Why a pod does not run, as Kubernetes reports it.
@@ -21,23 +22,32 @@ pub struct Problem {
 pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
     const PASSING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
     const CREATED_WITHIN_SECONDS: i64 = 120;
-    let waiting = status.state.as_ref()?.waiting.as_ref()?;
+    const BACK_OFF: &str = "CrashLoopBackOff";
+    let state = status.state.as_ref()?;
+    let Some(waiting) = &state.waiting else {
+        // A container that is killed again and again is reported as terminated for much of the time.
+        let end = state.terminated.as_ref().filter(|_| status.restart_count > 0)?;
+        return Some(Problem {
+            reason: BACK_OFF.into(),
+            message: format!(
+                "container {}: {}",
+                status.name,
+                lack_of_memory(&status.name, end)?
+            ),
+            of_container: true,
+        });
+    };
     let reason = waiting.reason.clone()?;
     let passing = PASSING.contains(&reason.as_str());
     if passing && age_seconds < CREATED_WITHIN_SECONDS {
         return None;
     }
+    let crash = last_end(status).and_then(|end| cause_of_end(&status.name, end));
     let message = match waiting.message.as_deref() {
         None | Some("") if passing => {
             "is not created, for example because a volume cannot be mounted: see the Events of the pod"
         }
-        message if reason == "CrashLoopBackOff" => {
-            let end = status
-                .last_state
-                .as_ref()
-                .and_then(|state| state.terminated.as_ref());
-            end.and_then(last_line).or(message).unwrap_or_default()
-        }
+        message if reason == BACK_OFF => crash.as_deref().or(message).unwrap_or_default(),
         message => message.unwrap_or_default(),
     };
     Some(Problem {
@@ -47,10 +57,21 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
     })
 }
 
-/// The last line of a crashed container, if Kubernetes keeps it. It says more than that the next start is delayed.
-pub(in crate::controller) fn last_line(end: &ContainerStateTerminated) -> Option<&str> {
-    let lines = end.message.as_deref()?.lines();
-    lines.map(str::trim).rfind(|line| !line.is_empty())
+/// The latest end of the container.
+pub(super) fn last_end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let mut states = status.state.iter().chain(&status.last_state);
+    states.find_map(|state| state.terminated.as_ref())
+}
+
+/// Why a container has crashed: a lack of memory, or else its last line, if Kubernetes keeps it.
+pub(in crate::controller) fn cause_of_end(container: &str, end: &ContainerStateTerminated) -> Option<String> {
+    lack_of_memory(container, end).or_else(|| {
+        let lines = end.message.as_deref()?.lines();
+        lines
+            .map(str::trim)
+            .rfind(|line| !line.is_empty())
+            .map(str::to_owned)
+    })
 }
 
 /// Time since `then`; 0 if that is unknown or in the future.
@@ -69,6 +90,11 @@ mod tests {
     #[test]
     fn a_crashed_container_is_reported_with_its_error() {
         for (end, expected) in [
+            (
+                json!({"exitCode": 137, "reason": "OOMKilled", "message": "executed operation 7"}),
+                "container replicator: was killed for lack of memory (OOMKilled): raise the memory limit and request in \
+                 spec.resources.replicator",
+            ),
             (json!({"exitCode": 2}), "container replicator: back-off 10s"),
             (
                 json!({"exitCode": 2, "message": "starts\nunexpected argument '--http-ca'\n"}),

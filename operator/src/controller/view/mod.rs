@@ -6,6 +6,7 @@ pub mod executor;
 mod feature_levels;
 pub mod files;
 mod history;
+pub mod memory;
 pub mod observer;
 pub mod pod;
 pub mod raft;
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use self::claim::{ClaimView, GrowthRefusal};
+use self::memory::MemoryKill;
 use self::pod::PodView;
 use self::restarts::Restart;
 use self::results::Results;
@@ -42,6 +44,8 @@ pub struct Observed {
     pub stateful_set: Option<StatefulSetView>,
     /// Pods by node number.
     pub pods: BTreeMap<u32, PodView>,
+    /// The containers in any of its pods that were killed for lack of memory, the latest first.
+    pub memory_kills: Vec<MemoryKill>,
     /// PVCs by node number.
     pub claims: BTreeMap<u32, ClaimView>,
     /// The content of the record's ConfigMap; the default content before it exists.

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::Observed;
 use super::claim::{ClaimView, LostMachine};
 use super::container::seconds_since;
+use super::memory::MemoryKill;
 use super::pod::PodView;
 use super::stateful_set::StatefulSetView;
 use crate::api::call;
@@ -31,6 +32,7 @@ use crate::crd::RaftCluster;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::Kind;
+use crate::resources::meta::Component;
 use crate::resources::names::{self, PODS_MAX};
 use crate::resources::record::Record;
 
@@ -122,8 +124,22 @@ impl Observer {
             .error(&self.client, namespace, name, missing)
             .await;
         self.observe_machines(spec, now, &mut observed);
+        observed.memory_kills = self.memory_kills(now);
         observed.record = self.record()?;
         Ok(observed)
+    }
+
+    fn memory_kills(&self, now: Timestamp) -> Vec<MemoryKill> {
+        let components = [
+            Component::Node,
+            Component::Archive,
+            Component::Console,
+            Component::Client,
+        ];
+        let pods = self.cache.pods_of(&self.key, &components);
+        let mut kills: Vec<_> = pods.iter().flat_map(|pod| MemoryKill::all_of(pod, now)).collect();
+        kills.sort_by_key(|kill| (kill.seconds, kill.message.clone()));
+        kills
     }
 
     fn pin_objects(&mut self) {

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
 
-use super::container::last_line;
+use super::container::cause_of_end;
 use crate::resources::bootstrap;
 use crate::resources::record::Restored;
 use crate::text::excerpt;
@@ -52,8 +52,8 @@ impl RestoreEnd {
             if let Ok(rewind) = serde_json::from_str(message) {
                 return Some(Self::Refused(rewind));
             }
-            let line = last_line(end).or(end.reason.as_deref());
-            return Some(Self::Failed(excerpt(line.unwrap_or("it failed"))));
+            let line = cause_of_end(&status.name, end).or_else(|| end.reason.clone());
+            return Some(Self::Failed(excerpt(line.as_deref().unwrap_or("it failed"))));
         }
         Some(match serde_json::from_str(message).unwrap_or_default() {
             Report { skipped: true, .. } => Self::Skipped,

@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 
-use super::container::{Problem, container_problem, seconds_since};
+use super::container::{Problem, container_problem, last_end, seconds_since};
+use super::memory::OOM_KILLED;
 use crate::resources::state_machine::NAME;
 use crate::text::excerpt;
 
@@ -55,13 +56,6 @@ impl StateMachineView {
     }
 }
 
-/// The latest end of the container.
-fn last_end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    let now = status.state.as_ref().and_then(|state| state.terminated.as_ref());
-    let before = status.last_state.as_ref();
-    now.or_else(|| before.and_then(|state| state.terminated.as_ref()))
-}
-
 /// Why it does not run. After a crash, its exit says more than the message that Kubernetes delays the next start.
 fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
     const BACK_OFF: &str = "CrashLoopBackOff";
@@ -84,7 +78,7 @@ fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
 fn describe(status: &ContainerStatus, end: &ContainerStateTerminated) -> String {
     let how = match (end.signal, end.reason.as_deref()) {
         (Some(signal), _) => format!("ended by signal {signal}"),
-        (None, Some("OOMKilled")) => "was killed, as it used more memory than its limit".to_owned(),
+        (None, Some(OOM_KILLED)) => "was killed, as it used more memory than its limit".to_owned(),
         (None, Some(reason)) if reason != "Error" && reason != "Completed" => {
             format!("ended with exit code {} ({reason})", end.exit_code)
         }

@@ -1,4 +1,4 @@
-//! What the operator and `explain` advise when wrong advice would cost data.
+//! What the operator and `explain` advise when pods do not run.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,9 @@ use kubernetes_tests::cordon::Cordon;
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::Images;
+use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
+use serde_json::json;
 
 use crate::plugin::Shell;
 
@@ -58,4 +60,36 @@ pub(crate) fn a_drain_is_told_from_a_loss(images: &Images) {
         !said.contains("safe") && !said.contains("member replace"),
         "{said}"
     );
+}
+
+pub(crate) fn a_container_that_lacks_memory_is_named(images: &Images) {
+    let installed = Installation::new("memory", images);
+    let mut spec = small(1);
+    spec["resources"] = json!({"node": {"limits": {"memory": "24Mi"}}});
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let toolbox = Toolbox::new(&installed, None);
+    let endpoints = format!("--endpoints={}", cluster.endpoints(1));
+    let load = [
+        &endpoints,
+        "bench",
+        "--size=1000000",
+        "--clients=64",
+        "--warm-up=1s",
+        "--duration=1s",
+        "--data-dir=/tmp",
+    ];
+    eventually("a kill", || {
+        let outcome = toolbox.raftctl(&load);
+        let is_killed = cluster.event_reasons().contains(&"OOMKilled".to_owned());
+        is_killed.then_some(()).ok_or_else(|| format!("{outcome:?}"))
+    });
+    cluster.until_event("OOMKilled", "container node of pod demo-0");
+    eventually("the remedy", || {
+        let degraded = cluster.condition("Degraded")?;
+        let is_named = degraded.is && degraded.message.contains("spec.resources.node");
+        is_named.then_some(()).ok_or(degraded.message)
+    });
+    cluster.patch(&json!({"resources": {"node": {"limits": {"memory": "512Mi"}}}}));
+    cluster.until_ready(1);
+    cluster.until("Degraded", false);
 }

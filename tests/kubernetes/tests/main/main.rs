@@ -103,6 +103,7 @@ const TESTS: &[Test] = &[
     test!(storage::refused_growth_keeps_no_member_from_returning),
     test!(storage::an_infeasible_request_is_reported_and_can_be_lowered),
     test!(storage::a_terminating_volume_is_saved_and_the_storage_class_changes),
+    test!(advice::a_container_that_lacks_memory_is_named),
     test!(printed::every_printed_command_runs),
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),
     test!(consumers::conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore),

@@ -6,6 +6,7 @@ use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::claim::GrowthRefusal;
+use crate::controller::view::memory::{MemoryKill, OOM_KILLED};
 use crate::text::excerpt;
 use kube::ResourceExt as _;
 
@@ -52,9 +53,11 @@ impl Context<'_> {
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.other_condition())
             .or_else(|| self.finding.filter(|finding| finding.is == Some(true)).cloned())
+            .or_else(|| Some(degraded_by(OOM_KILLED, &self.harmful_kill()?.message)))
             .or_else(|| self.drained_pod())
             .or_else(|| self.filling_disks())
             .or_else(|| self.finding.cloned())
+            .or_else(|| self.notice_of_kill())
             .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))
     }
 
@@ -113,6 +116,25 @@ impl Context<'_> {
         })
     }
 
+    /// The latest kill for lack of memory that counts as a fault.
+    fn harmful_kill(&self) -> Option<&MemoryKill> {
+        let mut kills = self.observed.memory_kills.iter();
+        kills.find(|kill| kill.is_needed && kill.is_recent())
+    }
+
+    fn notice_of_kill(&self) -> Option<ConditionState> {
+        let kill = self.observed.memory_kills.first()?;
+        Some(ConditionState::new("Degraded", false, OOM_KILLED, &kill.message))
+    }
+
+    /// Adds a recent kill to the message of a problem that it may have caused.
+    fn with_memory_kill(&self, message: String) -> String {
+        match self.harmful_kill() {
+            Some(kill) => format!("{message}. Also, {}", kill.message),
+            None => message,
+        }
+    }
+
     fn missing_node(&self) -> Option<ConditionState> {
         let node = self.missing?;
         let Some(pod) = self.observed.pods.get(&node) else {
@@ -132,7 +154,7 @@ impl Context<'_> {
             ),
             (None, None) => format!("pod {name} does not respond: run kubectl describe pod {name}"),
         };
-        Some(degraded_by(NODE_MISSING, message))
+        Some(degraded_by(NODE_MISSING, self.with_memory_kill(message)))
     }
 
     /// A problem with a condition of its own, whose message may change with every attempt.
@@ -147,7 +169,7 @@ impl Context<'_> {
         ];
         let other = others.into_iter().find(|other| other.is == Some(true))?;
         let message = format!("{} is true: its message says what to do", other.kind);
-        Some(degraded_by(other.kind, message))
+        Some(degraded_by(other.kind, self.with_memory_kill(message)))
     }
 
     /// The addition to a message about a pod whose PVC has no volume yet; empty for other pods. The pod's own message does not say which

@@ -26,6 +26,7 @@ use crate::controller::report::executors::FailingExecutors;
 use crate::controller::report::findings::Findings;
 use crate::controller::view::claim::LostMachine;
 use crate::controller::view::container::Problem;
+use crate::controller::view::memory::MemoryKill;
 use crate::controller::view::raft::{observations, raft_of};
 use crate::controller::view::results::Results;
 use crate::controller::view::state_machine::StateMachineView;
@@ -465,6 +466,32 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     assert!(!degraded.message.contains("The operator"), "{}", degraded.message);
     world.observed.machines_error = Some("nodes is forbidden".into());
     check(&world, "Unschedulable", [COMMANDS, "nodes is forbidden"]);
+}
+
+#[test]
+fn a_kill_for_lack_of_memory_is_named_although_the_container_runs_again() {
+    for (container, ended, seconds, is, part) in [
+        (
+            "node",
+            "OOMKilled",
+            599,
+            true,
+            "container node of pod demo-1 was killed",
+        ),
+        ("archive", "OOMKilled", 600, false, "spec.resources.archive"),
+        ("state-machine", "OOMKilled", 0, true, "stateMachine.resources"),
+        ("client", "OOMKilled", 0, false, "spec.resources.testClient"),
+        ("node", "Error", 0, false, "nothing is wrong"),
+    ] {
+        let pod = crate::resources::tests::from_yaml(&format!(
+            "metadata: {{name: demo-1}}\nstatus: {{containerStatuses: [{{name: {container}, state: {{running: {{}}}}, \
+             lastState: {{terminated: {{exitCode: 137, reason: {ended}, finishedAt: '1970-01-01T00:00:00Z'}}}}}}]}}"
+        ));
+        let mut world = ready_world(3);
+        world.observed.memory_kills = MemoryKill::all_of(&pod, Timestamp::from_second(seconds).unwrap());
+        let state = find(&world, &Failures::default(), "Degraded");
+        assert!(state.is == Some(is) && state.message.contains(part), "{state:?}");
+    }
 }
 
 #[test]

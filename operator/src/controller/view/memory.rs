@@ -1,0 +1,74 @@
+//! Containers that were killed for lack of memory. Their logs do not say so, and they may run again a second later.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use kube::ResourceExt as _;
+
+use super::container::{last_end, seconds_since};
+use crate::resources::{bootstrap, state_machine};
+
+/// The kubelet's reason for such an end, and the reason in conditions and Events.
+pub const OOM_KILLED: &str = "OOMKilled";
+/// A kill counts as a fault for this time. Kubernetes forgets a container's crashes after the same time.
+const RECENT_SECONDS: i64 = 600;
+
+/// A container whose latest end was such a kill.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemoryKill {
+    /// One line: the pod, the container, the time, and what to do.
+    pub message: String,
+    /// The time since the kill.
+    pub seconds: i64,
+    /// Whether the cluster needs the container. It does not need the console or the test client.
+    pub is_needed: bool,
+}
+
+impl MemoryKill {
+    /// The kills that the status of a pod shows.
+    pub fn all_of(pod: &Pod, now: Timestamp) -> Vec<Self> {
+        let lists = pod
+            .status
+            .iter()
+            .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+        let kills = lists.flatten().flatten().filter_map(|status| {
+            let end = last_end(status)?;
+            let cause = lack_of_memory(&status.name, end)?;
+            let at = end.finished_at.as_ref()?;
+            Some(Self {
+                message: format!(
+                    "at {}, container {} of pod {} {cause}",
+                    at.0,
+                    status.name,
+                    pod.name_any()
+                ),
+                seconds: seconds_since(Some(at), now),
+                is_needed: !["console", "client"].contains(&status.name.as_str()),
+            })
+        });
+        kills.collect()
+    }
+
+    /// Whether it is still worth a warning.
+    pub fn is_recent(&self) -> bool {
+        self.seconds < RECENT_SECONDS
+    }
+}
+
+/// The cause and the remedy, if that is why the container has ended.
+pub(super) fn lack_of_memory(container: &str, end: &ContainerStateTerminated) -> Option<String> {
+    if end.reason.as_deref() != Some(OOM_KILLED) {
+        return None;
+    }
+    let place = match container {
+        "node" | "replicator" | "archive" | "console" | bootstrap::NAME => {
+            &format!("spec.resources.{container}")
+        }
+        "client" => "spec.resources.testClient",
+        "deliver" => "spec.resources",
+        state_machine::NAME => "spec.replicator.executor.stateMachine.resources",
+        _ => "the settings of that sidecar",
+    };
+    Some(format!(
+        "was killed for lack of memory ({OOM_KILLED}): raise the memory limit and request in {place}"
+    ))
+}
