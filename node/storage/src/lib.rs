@@ -142,6 +142,7 @@
 //! With [`WalOptions::reserved_bytes_max`], the file `reserve-segment` holds the space for records that the caller has accepted before it
 //! learns of a full disk. When a batch fits nowhere else, this file becomes the next segment, and the disk counts as full until the file
 //! is created again. Versions that do not know the file ignore it, and read such a segment like any other.
+//! Where that file holds no space, as on ZFS, `reserve-ballast` holds it with random bytes, and shrinks when a write needs them.
 //!
 //! A failed write or fsync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
 //! only exception is a write (not an fsync) that fails because the disk is full, as on copy-on-write file systems:

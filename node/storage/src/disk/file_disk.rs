@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::ballast::{Ballast, is_sparse};
 use super::directory_lock::DirectoryLock;
 use super::in_place;
 use super::page_cache::{self, PageCache};
@@ -32,6 +33,10 @@ const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_WRITE_BYTES: u64 = 128 << 10;
 /// The moving average of the size of writes covers about this many writes, so that a single long write changes little.
 const AVERAGED_WRITES: u64 = 8;
+/// Longest wait for released space. ZFS frees it with its next transaction group, within five seconds by default.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(6);
+/// Time between two attempts during that wait.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
@@ -49,6 +54,7 @@ pub struct FileDisk {
     /// Whether the file system overwrites a file in place only if it has an attribute: see [`in_place`].
     needs_attribute: bool,
     reserve: Reserve,
+    ballast: Ballast,
     presence: Presence,
     /// When the next sweep is due.
     check_at: Instant,
@@ -89,6 +95,7 @@ impl FileDisk {
             write_bytes: 0,
             page_cache: None,
             reserve: Reserve::of(directory),
+            ballast: Ballast::of(directory),
             presence: Presence::of(directory),
             check_at: Instant::now() + PRESENCE_INTERVAL,
             lock,
@@ -256,6 +263,23 @@ impl FileDisk {
         self.handle.sync_all().map_err(Failure::fsync)
     }
 
+    /// Creates the reserve segment, with a ballast if it holds no space itself.
+    fn create_reserve(&mut self, head: &Bytes, length: u64) -> Result<(), Failure> {
+        let name = FileName::RESERVE_SEGMENT;
+        if self.ballast.bytes().is_none() {
+            self.create(name, head, length)?;
+            let created = self.file(name).and_then(File::metadata).map_err(Failure::other)?;
+            if !is_sparse(&created) {
+                return Ok(());
+            }
+        }
+        self.ballast.fill(length).map_err(Failure::other)?;
+        self.create(name, head, head.len() as u64)?;
+        let file = self.file(name).map_err(Failure::other)?;
+        file.set_len(length).map_err(Failure::other)?;
+        file.sync_all().map_err(Failure::other)
+    }
+
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
         let zeros = self.zeros.clone();
         let allocates = self.allocates(name);
@@ -355,6 +379,9 @@ impl FileDisk {
     }
 
     fn remove(&mut self, name: FileName) -> Result<(), Failure> {
+        if name == FileName::RESERVE_SEGMENT {
+            self.ballast.remove().map_err(Failure::other)?;
+        }
         self.files.remove(&name);
         self.presence.forget(name);
         match fs::remove_file(self.path(name)) {
@@ -365,6 +392,7 @@ impl FileDisk {
     }
 
     fn list(&mut self) -> io::Result<Vec<FileInfo>> {
+        let reserve = FileName::RESERVE_SEGMENT.to_string();
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
@@ -376,10 +404,12 @@ impl FileDisk {
                 if let Some(sequence) = FileName::parse_segment(&name) {
                     self.presence.expect_listed(FileName::segment(sequence));
                 }
-                files.push(FileInfo {
-                    name,
-                    bytes: metadata.len(),
-                });
+                let bytes = if name == reserve {
+                    self.ballast.held_for(&metadata)
+                } else {
+                    metadata.len()
+                };
+                files.push(FileInfo { name, bytes });
             }
         }
         Ok(files)
@@ -388,6 +418,70 @@ impl FileDisk {
     fn volume(&self) -> io::Result<u64> {
         let volume = rustix::fs::fstatvfs(&self.handle)?;
         Ok(volume.f_blocks.saturating_mul(volume.f_frsize))
+    }
+
+    fn attempt(&mut self, op: &Op) -> Result<Outcome, Failure> {
+        let done = |()| Outcome::Done;
+        match op {
+            Op::Write { file, offset, data } if file.is_segment() && self.ballast.is_released() => {
+                self.write(*file, *offset, data).map(|()| Outcome::DoneInReserve)
+            }
+            Op::Write { file, offset, data } => self.write(*file, *offset, data).map(done),
+            Op::Create { file, head, length } if *file == FileName::RESERVE_SEGMENT => {
+                self.create_reserve(head, *length).map(done)
+            }
+            Op::Create { file, head, length } => self.create(*file, head, *length).map(done),
+            Op::Fill { file, from, to } => self.fill(*file, *from, *to).map(done),
+            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
+                self.read(*file, *offset, *length).map(Outcome::Data)
+            }
+            Op::Replace { file, data } => self.replace(*file, data).map(done),
+            Op::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
+            Op::Remove { file } => self.remove(*file).map(done),
+            Op::List => self.list().map(Outcome::Files).map_err(Failure::other),
+            Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::other),
+        }
+    }
+
+    /// On a full disk, releases one part of the ballast, and waits for its space. If that does not help, the caller learns of the full disk.
+    fn attempt_with_ballast(&mut self, op: &Op) -> Result<Outcome, Failure> {
+        let is_full = |result: &Result<Outcome, Failure>| {
+            result
+                .as_ref()
+                .is_err_and(|failure| failure.kind() == DiskErrorKind::Full)
+        };
+        let mut result = self.attempt(op);
+        if is_full(&result)
+            && let Some(bytes) = self.claim_on_ballast(op)
+            && self.ballast.release(bytes)
+        {
+            let deadline = Instant::now() + RELEASE_WAIT_MAX;
+            result = self.attempt(op);
+            while is_full(&result) && Instant::now() < deadline {
+                std::thread::sleep(RELEASE_POLL_INTERVAL);
+                result = self.attempt(op);
+            }
+        }
+        result
+    }
+
+    /// The bytes of data that an operation writes, if it may use the ballast. That is for the log, and for what succeeds on other full file
+    /// systems. Snapshots and chunks would use it up.
+    fn claim_on_ballast(&self, op: &Op) -> Option<u64> {
+        match op {
+            Op::Write { file, offset, data } => {
+                let bytes: u64 = data.iter().map(|piece| piece.len() as u64).sum();
+                let length = self.path(*file).metadata().ok()?.len();
+                (offset + bytes <= length).then_some(bytes)
+            }
+            // Until the first release, the log can continue in the reserve segment instead.
+            Op::Create { file, .. } | Op::Fill { file, .. } => {
+                (file.is_segment() && self.ballast.is_released()).then_some(0)
+            }
+            Op::Replace { file, data } => file.stays_open().then_some(data.len() as u64),
+            Op::Rename { .. } | Op::Remove { .. } => Some(0),
+            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => None,
+        }
     }
 
     fn error(&self, op: &Op, failure: &Failure) -> DiskError {
@@ -422,20 +516,7 @@ impl FileDisk {
 
 impl Disk for FileDisk {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
-        let done = |()| Outcome::Done;
-        let result = match op {
-            Op::Write { file, offset, data } => self.write(*file, *offset, data).map(done),
-            Op::Create { file, head, length } => self.create(*file, head, *length).map(done),
-            Op::Fill { file, from, to } => self.fill(*file, *from, *to).map(done),
-            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
-                self.read(*file, *offset, *length).map(Outcome::Data)
-            }
-            Op::Replace { file, data } => self.replace(*file, data).map(done),
-            Op::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
-            Op::Remove { file } => self.remove(*file).map(done),
-            Op::List => self.list().map(Outcome::Files).map_err(Failure::other),
-            Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::other),
-        };
+        let result = self.attempt_with_ballast(op);
         self.check_files(op, result.is_ok()).map_err(|lost| DiskError {
             kind: DiskErrorKind::Lost,
             message: lost.to_string(),

@@ -45,6 +45,10 @@ impl FileName {
         Self(Name::Segment(sequence))
     }
 
+    pub(crate) const fn is_segment(self) -> bool {
+        matches!(self.0, Name::Segment(_))
+    }
+
     /// The name of the map of a segment: `map-` and its sequence in 16 hex digits.
     pub(crate) const fn map(sequence: u64) -> Self {
         Self(Name::Map(sequence))

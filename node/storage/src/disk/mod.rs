@@ -1,5 +1,6 @@
 //! The interface between the log and a disk: operations as plain data, and the trait that executes them.
 
+mod ballast;
 mod directory_lock;
 mod disk_thread;
 mod file_disk;
@@ -110,6 +111,8 @@ pub enum Op {
 pub enum Outcome {
     /// The changes are made and fsynced.
     Done,
+    /// Like [`Outcome::Done`], for a write to a segment. The disk has used space of the reserve segment, which has to be created again.
+    DoneInReserve,
     /// The result of [`Op::Read`] and [`Op::Scan`].
     Data(Bytes),
     /// The result of [`Op::List`], in any order. It may include files of other applications.
@@ -123,7 +126,7 @@ pub enum Outcome {
 pub struct FileInfo {
     /// Its name in the directory.
     pub name: String,
-    /// Its length in bytes.
+    /// Its length in bytes. For the reserve segment, only space that is really held counts.
     pub bytes: u64,
 }
 

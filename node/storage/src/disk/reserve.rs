@@ -4,13 +4,14 @@
 //! volume would keep the log from freeing space.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+
+use super::ballast::{is_sparse, write_random};
 
 /// The name of the file that holds the space.
 const FILE: &str = "reserve";
 /// Its length: more than the longest `log-start`.
-const BYTES: usize = 128 << 10;
+const BYTES: u64 = 128 << 10;
 
 /// The reserve of a directory.
 #[derive(Debug)]
@@ -23,7 +24,9 @@ impl Reserve {
     /// Finds the reserve of a directory, which may not have one yet.
     pub(super) fn of(directory: &Path) -> Self {
         let file = directory.join(FILE);
-        let is_reserved = file.metadata().is_ok_and(|found| found.len() >= BYTES as u64);
+        let is_reserved = file
+            .metadata()
+            .is_ok_and(|found| found.len() >= BYTES && !is_sparse(&found));
         Self { file, is_reserved }
     }
 
@@ -32,7 +35,8 @@ impl Reserve {
         if self.is_reserved {
             return;
         }
-        self.is_reserved = write(&self.file).is_ok();
+        let written = File::create(&self.file).and_then(|mut file| write_random(&mut file, BYTES));
+        self.is_reserved = written.is_ok();
         if !self.is_reserved {
             // An incomplete reserve is useless, and would only take space from other files.
             let _ = fs::remove_file(&self.file);
@@ -44,11 +48,4 @@ impl Reserve {
         let was_reserved = std::mem::take(&mut self.is_reserved);
         was_reserved && fs::remove_file(&self.file).is_ok()
     }
-}
-
-fn write(file: &Path) -> io::Result<()> {
-    let mut file = File::create(file)?;
-    file.write_all(&vec![0; BYTES])?;
-    // Some file systems allocate the space only at the fsync, and may fail then.
-    file.sync_all()
 }

@@ -468,6 +468,11 @@ impl<R: Record> Wal<R> {
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
         match (purpose, result) {
+            (Purpose::Write, Ok(Outcome::DoneInReserve)) => {
+                let mut events = self.reserve_used();
+                events.extend(self.batch_written());
+                Ok(events)
+            }
             (Purpose::Write, Ok(_)) => Ok(self.batch_written()),
             (Purpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
             (Purpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),

@@ -93,6 +93,14 @@ impl<R: Record> Wal<R> {
         self.disk_is_full()
     }
 
+    /// The disk has used the space of the reserve segment by itself, as it does where preallocation cannot notice a full disk.
+    pub(super) fn reserve_used(&mut self) -> Vec<WalEvent<R>> {
+        match self.reserve {
+            ReserveSegment::Ready(_) | ReserveSegment::Held(_) => self.reserve_refused(),
+            ReserveSegment::Unwanted | ReserveSegment::Missing | ReserveSegment::Changing => Vec::new(),
+        }
+    }
+
     /// Makes the reserve segment the next segment, if the next batch fits only there.
     pub(super) fn use_reserve(&mut self) -> Option<Preallocation> {
         let ReserveSegment::Ready(length) = self.reserve else {

@@ -288,6 +288,56 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
     assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
 }
 
+/// As on ZFS, preallocated files hold no space. An empty ballast keeps the node from allocating its reserve segment again.
+#[test_support::test]
+async fn a_ballast_holds_the_reserve_where_preallocation_does_not() {
+    test_support::requirements::binary("fallocate");
+    let volumes = Volume::mount_each(1, 2 * VOLUME_MEBIBYTES);
+    let mut cluster = Cluster::start(Options {
+        volumes: volume::directories(&volumes),
+        ..Options::quick().of(1)
+    })
+    .await;
+    submit_once(&cluster, 0).await.unwrap();
+    cluster.kill_all().await;
+    let reserve = cluster.node(1).directory().join("reserve-segment");
+    let length = reserve.metadata().unwrap().len();
+    std::fs::File::create(&reserve).unwrap().set_len(length).unwrap();
+    let segment = reserve.with_file_name("log-0000000000000001");
+    let dug = std::process::Command::new("fallocate")
+        .arg("--dig-holes")
+        .arg(segment)
+        .status();
+    assert!(dug.unwrap().success());
+    let ballast = std::fs::File::create(reserve.with_file_name("reserve-ballast")).unwrap();
+    let held = || ballast.metadata().unwrap().len();
+    cluster.start_all();
+    eventually("an accepted operation", async || submit_once(&cluster, 1).await).await;
+    assert!(held() >= length, "{} of {length}", held());
+
+    volumes[&1].fill(0);
+    let mut number = 2;
+    let refusal = loop {
+        match api::submit_in_session(cluster.port(1), "load", number as u64 + 1, operation(number)).await {
+            Ok(_) => number += 1,
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(
+        reason_of(&refusal).as_deref(),
+        Some(reason::DISK_FULL),
+        "{refusal}"
+    );
+    assert!((1..length).contains(&held()), "{} of {length}", held());
+
+    volumes[&1].make_room();
+    eventually("an accepted operation", async || {
+        submit_once(&cluster, number).await
+    })
+    .await;
+    assert!(held() >= length, "{} of {length}", held());
+}
+
 /// btrfs writes changed blocks to a new location, unless the file was created for that.
 #[test_support::test]
 fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
