@@ -34,6 +34,11 @@ impl Store {
         self.objects.url()
     }
 
+    /// Whether it is in an object store, and not in a directory.
+    pub(crate) fn is_bucket(&self) -> bool {
+        self.objects.server().is_some()
+    }
+
     /// Whether both are one archive. A mirror on another server may have the same URL.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         self.url() == other.url() && self.objects.server() == other.objects.server()

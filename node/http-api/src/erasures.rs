@@ -94,7 +94,8 @@ pub(crate) async fn progress(State(shared): State<Arc<Shared>>, request: Parts) 
         .erasure(client(&pass, &request, ONE), asked, given.timeout()?)
         .await?;
     let members: Vec<_> = progress.members.iter().map(member_erasure).collect();
-    let answer = json!({"index": progress.index, "done": progress.done, "members": members, "not_checked": ["removed members", "archive"]});
+    let not_checked = ["removed members", "archive", "backups", "copies of readers"];
+    let answer = json!({"index": progress.index, "done": progress.done, "members": members, "not_checked": not_checked});
     Ok(json::response(StatusCode::OK, &answer))
 }
 

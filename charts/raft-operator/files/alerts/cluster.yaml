@@ -605,7 +605,7 @@ groups:
           summary: The archive of cluster {{ $labels.raftcluster }} keeps erased data
           description: >-
             The archiver of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot apply an
-            erasure that is due. Its log reports the error.
+            erasure. Its log reports the error.
           runbook_url: docs/runbooks.md#raftarchiveerasurefailing
 
       - alert: RaftCertificateExpiring

@@ -46,8 +46,19 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
+    /// Warns of a bucket in which no erasure could finish. That is no failure, because the cluster may never erase.
+    async fn check_bucket(&self, contents: &Contents) {
+        if self.store.is_bucket()
+            && (contents.retains_all || self.source.retains_all(self.cluster).await == Some(true))
+            && let Err(error) = apply::check_store(self.store).await
+        {
+            (self.report)(Event::CannotErase(error));
+        }
+    }
+
     /// `contents` are those at the start of the session.
     pub(super) async fn erase_regularly(&self, contents: &Contents) -> Infallible {
+        self.check_bucket(contents).await;
         self.until_done(async || self.store_missed_rules(contents).await)
             .await;
         if contents.rules.pending().next().is_none() {
@@ -73,6 +84,7 @@ impl<S: Source> Session<'_, S> {
         contents: &Contents,
         copying: &mut Copying<'_, S>,
     ) -> Result<(), Error> {
+        self.check_bucket(contents).await;
         if contents.retains_all {
             let current = self.store.contents(self.cluster).await?;
             self.store_missed_rules(&current).await?;
@@ -119,7 +131,12 @@ impl<S: Source> Session<'_, S> {
             let waits = rules
                 .pending()
                 .map(|name| u64::try_from(name.time.saturating_sub(limit)).unwrap_or(0));
-            return Ok(waits.min().map(Duration::from_millis));
+            let wait = waits.min().map(Duration::from_millis);
+            // The alert has to fire while there is still time to repair the store.
+            if !self.settings.once && wait > Some(PAUSE_MIN) {
+                apply::check_store(self.store).await?;
+            }
+            return Ok(wait);
         }
         apply::to_log(self.store, self.cluster, &due).await?;
         self.renew_snapshots(&due, snapshot).await?;

@@ -99,6 +99,8 @@ pub enum Event {
     ErasureApplied(u64),
     /// Erased data remain for this reason, and it will be tried again; or, with `None`, that has succeeded.
     ErasureProblem(Option<Error>),
+    /// The bucket has failed a trial of what an erasure needs, for this reason. There may be no erasure yet.
+    CannotErase(Error),
     /// Nothing is archived for this reason. It will be tried again.
     Failing(Error),
 }

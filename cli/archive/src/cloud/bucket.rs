@@ -46,12 +46,38 @@ pub(super) enum Action {
 /// Explains a refusal with the terms of a provider, and says what to do next. `None` if it knows nothing about it.
 pub(super) type Explain = fn(&Refusal, Action) -> Option<String>;
 
+/// Whether the store has rejected the form of a request.
+fn is_invalid(error: &StoreError) -> bool {
+    Failure::refusal(error)
+        .is_some_and(|refusal| refusal.status == StatusCode::BAD_REQUEST && !refusal.is_transient())
+}
+
+/// The form of the entity tag in `If-Match`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum EtagForm {
+    /// In quotes, as HTTP requires.
+    AsReceived,
+    /// Without quotes. Some stores that are based on Ceph match no other.
+    Bare,
+}
+
+impl EtagForm {
+    fn apply(self, mut version: UpdateVersion) -> UpdateVersion {
+        if self == Self::Bare {
+            version.e_tag = version.e_tag.map(|tag| tag.trim_matches('"').to_owned());
+        }
+        version
+    }
+}
+
 /// It is generic, so that a binary does not contain the calls of `ObjectStore` that archives have no use for.
 #[derive(Debug)]
 pub(super) struct Bucket<S> {
     store: S,
     /// The same store with a checksum in each write, and whether that has turned out to be needed.
     checksummed: Option<(S, AtomicBool)>,
+    /// Whether the last replacement succeeded with [`EtagForm::Bare`].
+    needs_bare_etags: AtomicBool,
     prefix: Path,
     url: String,
     server: String,
@@ -69,6 +95,7 @@ impl<S: ObjectStore> Bucket<S> {
         Ok(Self {
             store,
             checksummed: None,
+            needs_bare_etags: AtomicBool::new(false),
             prefix: Path::parse(&location.prefix).map_err(|error| unusable(location, &error))?,
             url: location.to_string(),
             server: server.to_owned(),
@@ -94,10 +121,8 @@ impl<S: ObjectStore> Bucket<S> {
             return put(&self.store).await;
         };
         if !is_needed.load(Ordering::Relaxed) {
-            let is_invalid =
-                |refusal: &Refusal| refusal.status == StatusCode::BAD_REQUEST && !refusal.is_transient();
             match put(&self.store).await {
-                Err(error) if Failure::refusal(&error).is_some_and(is_invalid) => {}
+                Err(error) if is_invalid(&error) => {}
                 ended => return ended,
             }
         }
@@ -106,6 +131,23 @@ impl<S: ObjectStore> Bucket<S> {
             is_needed.store(true, Ordering::Relaxed);
         }
         ended
+    }
+
+    /// The version of an object, if it has this content.
+    async fn version_with(&self, name: &str, content: &Bytes) -> Result<Option<UpdateVersion>, Error> {
+        let unread = |error| self.failed(Action::Read, Some(name), &error);
+        let found = self
+            .store
+            .get_opts(&self.path(name), GetOptions::default())
+            .await
+            .map_err(unread)?;
+        let version = UpdateVersion {
+            e_tag: found.meta.e_tag.clone(),
+            version: found.meta.version.clone(),
+        };
+        let is_same =
+            found.meta.size == content.len() as u64 && found.bytes().await.map_err(unread)? == *content;
+        Ok(is_same.then_some(version))
     }
 
     fn path(&self, name: &str) -> Path {
@@ -174,29 +216,40 @@ impl<S: ObjectStore> Objects for Bucket<S> {
     fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
         Box::pin(async move {
             let path = self.path(name);
-            let unread = |error| self.failed(Action::Read, Some(name), &error);
-            let found = self
-                .store
-                .get_opts(&path, GetOptions::default())
-                .await
-                .map_err(unread)?;
-            let version = UpdateVersion {
-                e_tag: found.meta.e_tag.clone(),
-                version: found.meta.version.clone(),
+            let forms = if self.needs_bare_etags.load(Ordering::Relaxed) {
+                [EtagForm::Bare, EtagForm::AsReceived]
+            } else {
+                [EtagForm::AsReceived, EtagForm::Bare]
             };
-            if found.meta.size != old.len() as u64 || found.bytes().await.map_err(unread)? != old {
-                return Ok(Replaced::Conflict);
-            }
-            match self.put(&path, new, PutMode::Update(version)).await {
-                Ok(()) => Ok(Replaced::Now),
-                Err(StoreError::Precondition { .. }) => Ok(Replaced::Conflict),
-                Err(error) => {
-                    let error = self.failed(Action::Write, Some(name), &error);
-                    Err(Error::temporary(format!(
-                        "{error}; an erasure has to overwrite objects"
-                    )))
+            let mut outcome = Ok(Replaced::Conflict);
+            for form in forms {
+                // Reading again tells a real conflict from a rejected form.
+                let Some(version) = self.version_with(name, &old).await? else {
+                    return Ok(Replaced::Conflict);
+                };
+                match self
+                    .put(&path, new.clone(), PutMode::Update(form.apply(version)))
+                    .await
+                {
+                    Ok(()) => {
+                        self.needs_bare_etags
+                            .store(form == EtagForm::Bare, Ordering::Relaxed);
+                        return Ok(Replaced::Now);
+                    }
+                    Err(StoreError::Precondition { .. }) => {}
+                    Err(error) if is_invalid(&error) => outcome = Err(error),
+                    Err(error) => {
+                        outcome = Err(error);
+                        break;
+                    }
                 }
             }
+            outcome.map_err(|error| {
+                let error = self.failed(Action::Write, Some(name), &error);
+                Error::temporary(format!(
+                    "{error}; an erasure has to overwrite objects, on S3 with If-Match"
+                ))
+            })
         })
     }
 

@@ -78,10 +78,32 @@ async fn to_segment(store: &Store, cluster: u64, name: LogName, rules: &Rules) -
             return Ok(());
         }
     }
-    Err(Error::temporary(format!(
-        "{path} in {} changes while it is replaced: check that the store supports If-Match",
+    Err(never_replaced(store, &path))
+}
+
+/// Checks that the store lets this archiver replace an object, without changing the content of any.
+pub(crate) async fn check_store(store: &Store) -> Result<(), Error> {
+    // A lifecycle rule may have deleted the object, or moved it to cold storage. A failed read says nothing about replacements.
+    let Ok(Some(object)) = store.read(names::CHECK).await else {
+        return Ok(());
+    };
+    for _ in 0..ATTEMPTS_MAX {
+        if store
+            .replace(names::CHECK, object.clone(), object.clone())
+            .await?
+            == Replaced::Now
+        {
+            return Ok(());
+        }
+    }
+    Err(never_replaced(store, names::CHECK))
+}
+
+fn never_replaced(store: &Store, path: &str) -> Error {
+    Error::temporary(format!(
+        "{} reports a conflict whenever {path} is replaced: check that the store supports If-Match",
         store.url()
-    )))
+    ))
 }
 
 /// The snapshots of a cluster, in their relation to some erasures.

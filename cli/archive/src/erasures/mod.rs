@@ -25,7 +25,7 @@ use crate::{
     segment::Segment,
     store::Store,
 };
-pub use progress::{Progress, progress};
+pub use progress::{Progress, progress, progress_of_rules};
 
 /// Erasures by the index of their operation.
 pub(crate) type Erasures = BTreeMap<u64, Erasure>;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Erasures, read};
 use crate::{
-    contents::{Contents, covering},
+    contents::{Contents, RuleNames, covering},
     descendants::recorded_fork,
     error::Error,
     object::ArchivePosition,
@@ -27,43 +27,45 @@ pub enum Progress {
     Applied,
 }
 
-/// Looks for the data of the erasures up to the one with this index.
+/// Looks for the data of the erasures up to the one with this index. What needs a person comes before what only needs time.
 pub async fn progress(store: &Store, cluster: u64, index: u64) -> Result<Progress, Error> {
-    let rules = store.rule_names(cluster).await?;
-    if !rules.stored.contains_key(&index) {
-        return Ok(Progress::NotStored);
-    }
-    if let Some(time) = rules
-        .pending()
-        .filter(|name| name.index <= index)
-        .map(|name| name.time)
-        .max()
-    {
-        return Ok(Progress::Stored(time));
-    }
     let contents = Contents::unmerged(cluster, &store.names(cluster).await?);
-    let erasures = read(
-        store,
-        cluster,
-        rules.stored.range(..=index).map(|(_, name)| *name),
-    )
-    .await?;
-    if let Some(predecessor) = predecessor(store, &contents, &erasures).await? {
+    let rules = &contents.rules;
+    let stored: Vec<_> = rules.stored.range(..=index).map(|(_, name)| *name).collect();
+    let indexes: Vec<_> = stored.iter().map(|name| name.index).chain([index]).collect();
+    if let Some(predecessor) = predecessor(store, &contents, &indexes).await? {
         return Ok(Progress::Predecessor(predecessor));
     }
-    let plain = without_subjects(store, &contents, &erasures).await?;
-    Ok(plain.map_or(Progress::Applied, Progress::WithoutSubjects))
+    let erasures = read(store, cluster, stored.into_iter()).await?;
+    if let Some(name) = without_subjects(store, &contents, &erasures).await? {
+        return Ok(Progress::WithoutSubjects(name));
+    }
+    Ok(of_rules(rules, index))
 }
 
-/// The nearest ancestor in the archive to which not all of these erasures were applied.
-async fn predecessor(store: &Store, contents: &Contents, erasures: &Erasures) -> Result<Option<u64>, Error> {
+/// Like [`progress`], by the names of the rules alone. That is cheap, but finds nothing that needs a person.
+pub async fn progress_of_rules(store: &Store, cluster: u64, index: u64) -> Result<Progress, Error> {
+    Ok(of_rules(&store.rule_names(cluster).await?, index))
+}
+
+fn of_rules(rules: &RuleNames, index: u64) -> Progress {
+    if !rules.stored.contains_key(&index) {
+        return Progress::NotStored;
+    }
+    let pending = rules.pending().filter(|name| name.index <= index);
+    let latest = pending.map(|name| name.time).max();
+    latest.map_or(Progress::Applied, Progress::Stored)
+}
+
+/// The nearest ancestor in the archive to which not all erasures with these indexes were applied.
+async fn predecessor(store: &Store, contents: &Contents, erasures: &[u64]) -> Result<Option<u64>, Error> {
     let mut others = BTreeSet::from_iter(store.clusters().await?);
     others.remove(&contents.cluster);
     let mut next = recorded_fork(store, contents).await?;
     while let Some(fork) = next.filter(|fork| others.remove(&fork.parent)) {
         let parent = store.contents(fork.parent).await?;
         let obeys = erasures
-            .keys()
+            .iter()
             .all(|index| *index <= fork.index && parent.rules.applied.contains(index));
         if parent.bytes > 0 && !obeys {
             return Ok(Some(fork.parent));

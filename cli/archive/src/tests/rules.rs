@@ -186,12 +186,35 @@ async fn a_copy_without_subjects_means_not_done() {
     erase(&mut cluster, &erasure(&["orders/14"], &[]));
     for day in [0, 7] {
         archive_on(day, &cluster, &store).await.unwrap();
+        let name = names::log(CLUSTER, 1);
+        assert_eq!(
+            progress(&store, CLUSTER, 31).await,
+            Ok(Progress::WithoutSubjects(name))
+        );
     }
-    let name = names::log(CLUSTER, 1);
-    assert_eq!(
-        progress(&store, CLUSTER, 31).await,
-        Ok(Progress::WithoutSubjects(name))
-    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_replaces_nothing_is_reported_before_the_rule_is_due() {
+    let (memory, store) = store();
+    memory.is_locked.store(true, Ordering::Relaxed);
+    let mut cluster = event_store();
+    cluster.is_live = true;
+    erase(&mut cluster, &erasure(&[], &[14]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    let archiver = Archiver {
+        source: &cluster,
+        store: &store,
+        settings: settings(false),
+        wall: || 0,
+    };
+    let mut events = Vec::new();
+    let stop = sleep(Duration::from_secs(1));
+    Box::pin(archiver.run(stop, &mut |event| events.push(event)))
+        .await
+        .unwrap();
+    let problem = Event::ErasureProblem(Some(Error::temporary("it is locked")));
+    assert!(events.contains(&problem), "{events:?}");
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ raftlog_metrics::declare! {
         failed_snapshots: Counter = "raftlog_archive_snapshot_failures",
         /// 1 while the table of consumers cannot be archived
         consumers_failing: Gauge<i64, AtomicI64> = "raftlog_archive_consumers_failing",
-        /// 1 while the data of an erasure that is due cannot be removed
+        /// 1 while the data of an erasure cannot be removed, or a trial shows that before it is due
         erasure_failing: Gauge<i64, AtomicI64> = "raftlog_archive_erasure_failing",
         /// Failed attempts to delete old objects
         failed_deletions: Counter = "raftlog_archive_retention_failures",
@@ -115,8 +115,11 @@ impl Monitor {
                     .inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
             }
-            // `archive verify` and `erase status` find these in the archive.
-            Event::WithoutAttributes(..) | Event::ErasureStored(_) | Event::ErasureApplied(_) => {}
+            // `archive verify` and `erase status` find these in the archive. A failed trial is a problem only once there is an erasure.
+            Event::WithoutAttributes(..)
+            | Event::CannotErase(_)
+            | Event::ErasureStored(_)
+            | Event::ErasureApplied(_) => {}
             Event::ErasureProblem(error) => state.erasure_problem = error.as_ref().map(ToString::to_string),
             Event::Size(bytes) => {
                 state.bytes = Some(*bytes);

@@ -211,6 +211,11 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
             format!("removed the data of erasure {index}"),
         ),
         Event::ErasureProblem(Some(error)) => ("not-erased", None, format!("erased data remain: {error}")),
+        Event::CannotErase(error) => (
+            "cannot-erase",
+            None,
+            format!("a trial has failed, so an erasure may not finish in this bucket: {error}"),
+        ),
         Event::Failing(error) => ("failing", None, format!("trying again: {error}")),
     };
     Some(EventView {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use raftlog_archive::erasures::{Progress, progress};
-use raftlog_archive::{IfMissing, Store};
+use raftlog_archive::erasures::{Progress, progress, progress_of_rules};
+use raftlog_archive::{Error, IfMissing, Location, Provider, Store};
 use raftlog_health::Situation;
+use tokio::sync::Mutex;
 
 use super::EraseArgs;
 use super::status::{ArchiveStatus, State};
@@ -19,6 +20,10 @@ const CATCH_UP_MAX: Duration = Duration::from_mins(5);
 pub(super) struct Archive {
     store: Store,
     cluster: u64,
+    /// The result of the last search.
+    searched: Mutex<Option<Progress>>,
+    /// Whether its provider keeps overwritten objects unless that is turned off.
+    pub(super) soft_deletes_by_default: bool,
 }
 
 impl Archive {
@@ -34,7 +39,14 @@ impl Archive {
             .map(|member| member.cluster_id);
         let unknown = "no member tells the ID of the cluster: see 'raftctl status'";
         let cluster = cluster.ok_or_else(|| Failure::failed(unknown))?;
-        Ok(Some(Self { store, cluster }))
+        let soft_deletes_by_default =
+            matches!(location, Location::Bucket(bucket) if bucket.provider == Provider::Google);
+        Ok(Some(Self {
+            store,
+            cluster,
+            searched: Mutex::default(),
+            soft_deletes_by_default,
+        }))
     }
 
     /// Waits until the operations up to `last` are archived.
@@ -61,9 +73,22 @@ impl Archive {
         }
     }
 
+    /// A search lists the whole archive, and a wait may last a week. So it searches again only if the rules tell something else.
+    async fn progress(&self, index: u64) -> Result<Progress, Error> {
+        let mut searched = self.searched.lock().await;
+        if let Some(last) = &*searched
+            && *last == progress_of_rules(&self.store, self.cluster, index).await?
+        {
+            return Ok(last.clone());
+        }
+        let found = progress(&self.store, self.cluster, index).await?;
+        *searched = Some(found.clone());
+        Ok(found)
+    }
+
     /// The state of the erasures up to this index. A store that fails is like a member that does not answer.
     pub(super) async fn status(&self, index: u64) -> ArchiveStatus {
-        let (state, message) = match progress(&self.store, self.cluster, index).await {
+        let (state, message) = match self.progress(index).await {
             Ok(progress) => describe(progress),
             Err(error) if error.is_temporary() => (State::Unknown, error.to_string()),
             Err(error) => (State::Blocked, error.to_string()),

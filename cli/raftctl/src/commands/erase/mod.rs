@@ -24,7 +24,7 @@ use crate::{
 };
 use archive::Archive;
 use matches::Matches;
-use status::Status;
+use status::{State, Status};
 
 /// Time limit for each call, unless `--timeout` is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -191,6 +191,12 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
             &format!("Erasure {index} is committed: reads return stubs from now on."),
         );
         outcome.index = Some(index);
+        if let Some(archive) = &archive {
+            let status = archive.status(index).await;
+            if status.state == State::Blocked {
+                print_warning(&format!("in {}, {}", status.url, status.message));
+            }
+        }
     }
     if arguments.wait && outcome.index.is_some() {
         let status = Status::wait(&client, None, outcome.index, arguments.timeout).await;

@@ -27,6 +27,38 @@ impl fmt::Display for State {
     }
 }
 
+/// A place that may still have the data. The text names them in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+enum UncheckedCopy {
+    #[serde(rename = "archive")]
+    Archive,
+    #[serde(rename = "old versions of objects")]
+    OldVersions,
+    #[serde(rename = "soft-deleted objects")]
+    SoftDeleted,
+    #[serde(rename = "removed members")]
+    RemovedMembers,
+    #[serde(rename = "backups")]
+    Backups,
+    #[serde(rename = "copies of readers")]
+    Readers,
+}
+
+impl UncheckedCopy {
+    fn phrase(self) -> &'static str {
+        match self {
+            Self::Archive => "the archive ('erase status --archive URL')",
+            Self::OldVersions => "old versions of objects",
+            Self::SoftDeleted => {
+                "soft-deleted objects (Google Cloud Storage keeps them for 7 more days by default)"
+            }
+            Self::RemovedMembers => "removed members",
+            Self::Backups => "backups",
+            Self::Readers => "the copies of readers",
+        }
+    }
+}
+
 #[derive(Serialize)]
 pub(super) struct Status {
     /// The erasure; 0 if the log has none.
@@ -34,7 +66,7 @@ pub(super) struct Status {
     done: bool,
     members: Vec<MemberStatus>,
     archive: Option<ArchiveStatus>,
-    not_checked: Vec<&'static str>,
+    not_checked: Vec<UncheckedCopy>,
 }
 
 #[derive(Serialize)]
@@ -102,16 +134,23 @@ impl Status {
             done: answer.done,
             members: answer.members.into_iter().map(MemberStatus::from).collect(),
             archive: None,
-            not_checked: vec!["removed members"],
+            not_checked: vec![UncheckedCopy::RemovedMembers],
         };
         match archive.filter(|_| answer.index > 0) {
             Some(archive) => {
+                status.not_checked.push(UncheckedCopy::OldVersions);
+                if archive.soft_deletes_by_default {
+                    status.not_checked.push(UncheckedCopy::SoftDeleted);
+                }
                 let archive = archive.status(answer.index).await;
                 status.done &= archive.state == State::Done;
                 status.archive = Some(archive);
             }
-            None => status.not_checked.push("archive"),
+            None => status.not_checked.push(UncheckedCopy::Archive),
         }
+        status
+            .not_checked
+            .extend([UncheckedCopy::Backups, UncheckedCopy::Readers]);
         Ok(status)
     }
 
@@ -163,19 +202,18 @@ impl Status {
 
     pub(super) fn text(&self) -> String {
         let mut lines = vec![match self.index {
-            0 => return "The log has no erasure, so no copy was checked.".to_owned(),
+            0 => "The log has no erasure, so no copy was checked.".to_owned(),
             index if self.done => format!("The erasures up to {index} are done in these copies:"),
             index => format!("Erasure {index} is not done:"),
         }];
-        lines.extend(self.copies().map(|(_, line)| format!("  {line}")));
-        let archive = if self.archive.is_none() {
-            "the archive ('erase status --archive URL'), "
-        } else {
-            "old versions of objects, "
-        };
-        lines.push(format!(
-            "Not checked: {archive}removed members, backups, and the copies of readers."
-        ));
+        if self.index > 0 {
+            lines.extend(self.copies().map(|(_, line)| format!("  {line}")));
+        }
+        let mut copies = self.not_checked.clone();
+        copies.sort_unstable();
+        let mut unchecked: Vec<_> = copies.into_iter().map(UncheckedCopy::phrase).collect();
+        let last = unchecked.pop().unwrap_or_default();
+        lines.push(format!("Not checked: {}, and {last}.", unchecked.join(", ")));
         lines.join("\n")
     }
 

@@ -56,6 +56,47 @@ async fn checksums_are_sent_only_to_a_bucket_that_needs_them() {
 }
 
 #[test_support::test]
+async fn an_erasure_finishes_with_either_form_of_etag_or_the_first_start_warns() {
+    let mut options = Options::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all", "--allow-erasure"]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let cluster = Cluster::start(options).await;
+    submit(&cluster, 3).await;
+    let mut usable = Vec::new();
+    for (accepted, refusal) in [
+        (Some("\"1\""), (412, "PreconditionFailed", "")),
+        (Some("1"), (412, "PreconditionFailed", "")),
+        (Some("1"), (400, "InvalidArgument", "")),
+        (None, (412, "PreconditionFailed", "")),
+        (None, (403, "AccessDenied", "")),
+    ] {
+        let store = stand_in::start(S3, move |request: &Parts| {
+            let tag = header(request, "if-match")?;
+            (Some(tag) != accepted).then_some(refusal)
+        })
+        .await;
+        let said = archive(&cluster, &store, &["--once"], &[])
+            .await
+            .expect(0, &[])
+            .text();
+        assert_eq!(said.contains("If-Match"), accepted.is_none(), "{said}");
+        if accepted.is_some() {
+            usable.push(store);
+        }
+    }
+    cluster
+        .raftctl(&["erase", "--index=2", "--yes", "--wait"])
+        .await
+        .expect(0, &[]);
+    for store in usable {
+        archive(&cluster, &store, &["--once", "--erase-after=0s"], &[])
+            .await
+            .expect(0, &["removed the data of erasure"]);
+    }
+}
+
+#[test_support::test]
 async fn bucket_may_require_server_side_encryption() {
     let cluster = start().await;
     let variables = [

@@ -81,6 +81,7 @@ fn answer(
             objects.remove(name);
             StatusCode::NO_CONTENT.into_response()
         }
+        (_, Some(object)) if header(request, "range").is_none() => (metadata, object.clone()).into_response(),
         (_, Some(object)) => {
             let range =
                 header(request, "range").and_then(|range| range.strip_prefix("bytes=0-")?.parse().ok());

@@ -186,9 +186,21 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
     }
 
     // The objects of the first cluster keep the data that its successor erases.
-    erase(&cluster, &["--wait"]).await;
-    archive.run(&cluster, &["--once", "--erase-after=0s"]).await;
-    assert_fails(&archive.status(&cluster, &[]).await, "predecessor");
+    archive.run(&cluster, &["--once"]).await;
+    let flags = [
+        "erase",
+        "--subject",
+        SUBJECT,
+        "--yes",
+        "--wait",
+        "--archive",
+        &archive.url,
+    ];
+    cluster.raftctl(&flags).await.expect(0, &["predecessor"]);
+    for delay in ["--erase-after=7d", "--erase-after=0s"] {
+        archive.run(&cluster, &["--once", delay]).await;
+        assert_fails(&archive.status(&cluster, &[]).await, "predecessor");
+    }
 }
 
 #[test_support::test]
@@ -212,6 +224,15 @@ async fn two_archivers_erase_from_a_directory_for_good() {
     let index = erase(&cluster, &["--archive", &archive.url]).await;
     archive.wait_until_erased(&cluster).await;
     drop(archivers);
+    let unchecked = [
+        "removed members",
+        "old versions of objects",
+        "backups",
+        "copies of readers",
+    ];
+    archive.status(&cluster, &[]).await.expect(0, &unchecked);
+    let status = printed(&archive.status(&cluster, &["--output=json"]).await, 0);
+    assert_eq!(status["not_checked"], json!(unchecked));
     archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
 
     let directory = format!("--data-dir={}/undone", cluster.directory().display());
