@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use raftlog_archive::{BucketOptions, Error, IfMissing, Location, Store, open_bucket, open_directory};
+use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
 use crate::failure::Failure;
 
@@ -58,7 +59,7 @@ pub(crate) fn open(
 }
 
 pub(crate) fn print_warning(warning: &str) {
-    eprintln!("raftctl: warning: {warning}");
+    print_to_stderr(JournalPriority::Warning, &format!("raftctl: warning: {warning}"));
 }
 
 impl From<Error> for Failure {

@@ -3,6 +3,7 @@
 use std::{fmt::Display, io, process::ExitCode};
 
 use raftlog_client::Error;
+use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 use raftlog_proto::reason;
 
 /// Failed, unhealthy, or replicas differ.
@@ -83,7 +84,8 @@ impl Failure {
             Self::OutputClosed => ExitCode::SUCCESS,
             Self::Exit { code, message } => {
                 let line = message.replace(['\n', '\r'], " ");
-                eprintln!("raftctl: {}", raftlog_text::escape_unicode_instructions(&line));
+                let line = raftlog_text::escape_unicode_instructions(&line);
+                print_to_stderr(JournalPriority::Error, &format!("raftctl: {line}"));
                 ExitCode::from(*code)
             }
         }

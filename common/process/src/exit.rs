@@ -1,10 +1,11 @@
 //! The end of a process: one line on stderr, and an exit code that scripts can rely on.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use raftlog_tls::secrets::{HIDDEN, shown_value};
+
+use crate::systemd::{JournalPriority, print_to_stderr};
 
 /// The process failed.
 pub const FAILED: u8 = 1;
@@ -25,8 +26,7 @@ pub fn usage(binary: &str, message: &str) -> ExitCode {
 
 fn say(binary: &str, message: &str) {
     let line = raftlog_text::escape_unicode_instructions(message).replace('\n', " ");
-    // A closed stderr does not change the exit code.
-    let _ = writeln!(std::io::stderr(), "{binary}: {line}");
+    print_to_stderr(JournalPriority::Error, &format!("{binary}: {line}"));
 }
 
 /// Ends a process whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with

@@ -7,5 +7,6 @@ pub mod heap;
 pub mod hostname;
 pub mod quantity;
 pub mod signals;
+pub mod systemd;
 pub mod volume;
 pub mod workers;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
+use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 use raftlog_time::Backoff;
 use tokio::sync::{mpsc, watch};
 
@@ -269,10 +270,10 @@ impl<W: Write> Out<W> {
     fn report(&self, error: &io::Error, attempts: u64) {
         if attempts == 1 {
             // If stderr fails as well, the problem remains visible in the metrics.
-            let _ = writeln!(
-                io::stderr(),
+            let line = format!(
                 "cannot write to stdout: {error}; writes are retried, and lines that must not be lost wait; check where stdout goes"
             );
+            print_to_stderr(JournalPriority::Error, &line);
         }
         let why = format!("cannot write to stdout: {error}");
         self.problem.send_replace(Some(Problem { why, attempts }));

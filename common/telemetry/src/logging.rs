@@ -5,6 +5,7 @@ use std::fmt::{self, Write as _};
 use std::io;
 use std::time::SystemTime;
 
+use raftlog_process::systemd::{JournalPriority, LogDestination, print_to_stderr};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 use tracing::field::{Field, Visit};
@@ -100,13 +101,20 @@ pub fn init(format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingErro
 
 /// Like [`init`], with another target for the lines.
 pub fn init_with(lines: Lines, format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingError> {
-    install(lines, format, node, LevelFilter::INFO)
+    install(
+        lines,
+        LogDestination::of(io::stdout()),
+        format,
+        node,
+        LevelFilter::INFO,
+    )
 }
 
 /// Like [`init`], for a process whose stdout is for programs: writes warnings and errors to stderr.
 pub fn init_quiet() -> Result<Logging, LoggingError> {
     install(
         Lines::to(io::stderr())?,
+        LogDestination::of(io::stderr()),
         LogFormat::Plain,
         None,
         LevelFilter::WARN,
@@ -115,6 +123,7 @@ pub fn init_quiet() -> Result<Logging, LoggingError> {
 
 fn install(
     lines: Lines,
+    destination: LogDestination,
     format: LogFormat,
     node: Option<u32>,
     level: LevelFilter,
@@ -135,15 +144,38 @@ fn install(
     tracing_subscriber::registry()
         .with(filter)
         .with(LineLayer {
+            destination,
             format,
             node,
             lines: lines.clone(),
         })
         .try_init()?;
+    if destination == LogDestination::Journal {
+        report_panics_as_errors();
+    }
     Ok(Logging { format, lines })
 }
 
+/// The lines of Rust's own report have no priority. They still follow, for the backtrace.
+fn report_panics_as_errors() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_to_stderr(JournalPriority::Error, &panic.to_string().replace('\n', " "));
+        report(panic);
+    }));
+}
+
+fn priority(level: Level) -> JournalPriority {
+    match level {
+        Level::ERROR => JournalPriority::Error,
+        Level::WARN => JournalPriority::Warning,
+        Level::INFO => JournalPriority::Info,
+        _ => JournalPriority::Debug,
+    }
+}
+
 struct LineLayer {
+    destination: LogDestination,
     format: LogFormat,
     node: Option<u32>,
     lines: Lines,
@@ -160,10 +192,11 @@ impl<S: Subscriber> Layer<S> for LineLayer {
         }
         event.record(&mut parts);
         let level = *event.metadata().level();
-        self.lines.try_line(
-            self.format
-                .render(SystemTime::now(), level, &parts.message, &parts.fields),
-        );
+        let mut line = self
+            .format
+            .render(SystemTime::now(), level, &parts.message, &parts.fields);
+        line.insert_str(0, self.destination.prefix(priority(level)));
+        self.lines.try_line(line);
     }
 }
 
@@ -238,10 +271,11 @@ mod tests {
         }
     }
 
-    fn logged(format: LogFormat) -> String {
+    fn logged(format: LogFormat, destination: LogDestination) -> String {
         let seen = Seen::default();
         let lines = Lines::to(seen.clone()).unwrap();
         let subscriber = tracing_subscriber::registry().with(LineLayer {
+            destination,
             format,
             node: Some(1),
             lines: lines.clone(),
@@ -258,14 +292,22 @@ mod tests {
     #[test]
     fn plain_line_is_exactly_the_message() {
         assert_eq!(
-            logged(LogFormat::Plain),
+            logged(LogFormat::Plain, LogDestination::Other),
             "Node 1 executes op=a\"b at index=7\ntwo\\nlines\n"
         );
     }
 
     #[test]
+    fn a_warning_has_its_priority_in_the_journal() {
+        for format in [LogFormat::Plain, LogFormat::Json] {
+            let lines = logged(format, LogDestination::Journal);
+            assert!(!lines.starts_with('<') && lines.contains("\n<4>"), "{lines}");
+        }
+    }
+
+    #[test]
     fn json_line_is_one_object() {
-        let objects: Vec<Value> = logged(LogFormat::Json)
+        let objects: Vec<Value> = logged(LogFormat::Json, LogDestination::Other)
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect();

@@ -79,7 +79,7 @@ impl Node {
         let why = format!("cannot join cluster {cluster}: {why}");
         if joining.declined.as_ref() != Some(&why) {
             joining.declined = Some(why.clone());
-            self.notice(why);
+            self.warn(why);
         }
     }
 
@@ -175,7 +175,7 @@ impl Node {
             joining.identity_waits = true;
             joining.retry_full_disk = now + FULL_DISK_RETRY_INTERVAL;
         }
-        self.notice(format!(
+        self.warn(format!(
             "takes its place in the cluster once there is room on its disk: {error}"
         ));
     }

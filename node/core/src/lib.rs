@@ -313,12 +313,12 @@ impl Node {
 
     fn wal_event(&mut self, now: Time, event: WalEvent<Entry>) {
         if let WalEvent::Full(is_full) = event {
-            let line = if is_full {
-                "has a full disk: as Leader it hands over to a node with room, and refuses submissions until there is any"
+            if is_full {
+                let line = "has a full disk: as Leader it hands over to a node with room, and refuses submissions until there is any";
+                self.warn(line.to_owned());
             } else {
-                "has room on its disk again"
-            };
-            self.notice(line.to_owned());
+                self.notice("has room on its disk again".to_owned());
+            }
         }
         match &mut self.state {
             State::Member(member) => member.wal_event(now, event, &self.store),
@@ -328,12 +328,12 @@ impl Node {
 
     fn snapshot_event(&mut self, now: Time, event: SnapshotEvent) {
         if let SnapshotEvent::Full(is_full) = event {
-            let line = if is_full {
-                "has no room on its disk for a snapshot: it is written once there is"
+            if is_full {
+                let line = "has no room on its disk for a snapshot: it is written once there is";
+                self.warn(line.to_owned());
             } else {
-                "has room on its disk for its snapshot"
-            };
-            self.notice(line.to_owned());
+                self.notice("has room on its disk for its snapshot".to_owned());
+            }
         }
         if let State::Member(member) = &mut self.state {
             let transferred = member.transfer_event(now, &event, &mut self.store, &mut self.outputs);
@@ -349,6 +349,13 @@ impl Node {
         let node = self.config.node;
         self.outputs
             .push(Output::Notice(Notice::Plain { node, what: line }));
+    }
+
+    /// Like [`Self::notice`], for a problem.
+    fn warn(&mut self, line: String) {
+        let node = self.config.node;
+        self.outputs
+            .push(Output::Notice(Notice::Warning { node, what: line }));
     }
 
     fn stop(&mut self, why: impl std::fmt::Display) {

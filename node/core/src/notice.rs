@@ -44,6 +44,13 @@ pub enum Notice {
     },
     /// An event of consensus.
     Consensus(Consensus),
+    /// Any other event that an administrator should look into.
+    Warning {
+        /// The reporting node.
+        node: NodeNumber,
+        /// The line without its beginning, "Node N".
+        what: String,
+    },
     /// Any other event.
     Plain {
         /// The reporting node.
@@ -54,6 +61,20 @@ pub enum Notice {
 }
 
 impl Notice {
+    /// Whether an administrator should look into it.
+    pub fn is_warning(&self) -> bool {
+        matches!(
+            self,
+            Self::Warning { .. }
+                | Self::OutputsForHistory { .. }
+                | Self::Consensus(
+                    Consensus::EntriesRejected { .. }
+                        | Consensus::DiskStalled { .. }
+                        | Consensus::FeatureLevelUnsupported { .. }
+                )
+        )
+    }
+
     /// The term that the event is about. It can differ from the node's term by the time that the event is logged.
     pub fn term(&self) -> Option<Term> {
         match self {
@@ -103,7 +124,7 @@ impl fmt::Display for Notice {
                  caught up and this node leads, and consumers deliver them: unless that is wanted, stop it, and emit only for later operations"
             ),
             Self::Consensus(notice) => notice.fmt(f),
-            Self::Plain { node, what } => write!(f, "Node {node} {what}"),
+            Self::Warning { node, what } | Self::Plain { node, what } => write!(f, "Node {node} {what}"),
         }
     }
 }

@@ -51,9 +51,9 @@ impl Node {
         }
         for corruption in &recovered.corruptions {
             let what = format!("goes on without a snapshot: {corruption}");
-            outputs.push(Output::Notice(Notice::Plain { node, what }));
+            outputs.push(Output::Notice(Notice::Warning { node, what }));
             let lost = store.lost_history(corruption.index, &recovered.log);
-            outputs.extend(lost.map(|what| Output::Notice(Notice::Plain { node, what })));
+            outputs.extend(lost.map(|what| Output::Notice(Notice::Warning { node, what })));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {
             Some(cluster) => {

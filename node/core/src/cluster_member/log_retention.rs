@@ -278,6 +278,10 @@ impl ClusterMember {
         } else {
             "has let go of log that is in a snapshot, and has room for more".to_owned()
         };
-        outputs.push(self.notice(line));
+        outputs.push(if is_full {
+            self.warning(line)
+        } else {
+            self.notice(line)
+        });
     }
 }

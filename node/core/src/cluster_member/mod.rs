@@ -422,6 +422,12 @@ impl ClusterMember {
         let node = self.raft.config().node;
         Output::Notice(Notice::Plain { node, what: line })
     }
+
+    /// Like [`Self::notice`], for a problem.
+    fn warning(&self, line: String) -> Output {
+        let node = self.raft.config().node;
+        Output::Notice(Notice::Warning { node, what: line })
+    }
 }
 
 /// The part of the log that the feed may see. The view has no snapshots and no history, and allows no delay: `poll_feed` fills them in.

@@ -119,7 +119,7 @@ impl OutputRequests {
     fn note_miscount(&mut self, last: u64, appended: u64, raft: &Replica, outputs: &mut Vec<Output>) {
         if self.miscounted != appended {
             self.miscounted = appended;
-            outputs.push(Output::Notice(Notice::Plain {
+            outputs.push(Output::Notice(Notice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "skips the new outputs of its state machine up to number {appended}, which the log has already: the state has lost \
@@ -134,7 +134,7 @@ impl OutputRequests {
         self.retry = Some(now + RETRY);
         if self.missing != number {
             self.missing = number;
-            outputs.push(Output::Notice(Notice::Plain {
+            outputs.push(Output::Notice(Notice::Warning {
                 node: raft.config().node,
                 what: format!(
                     "cannot append output {number}, which its state machine has reported but does not provide; trying again. If that \

@@ -83,9 +83,9 @@ impl ClusterMember {
             SnapshotEvent::Read { id, data } => (id, Some(data)),
             SnapshotEvent::Gone { id } => (id, None),
             SnapshotEvent::Corrupt { id, corruption } => {
-                outputs.push(self.notice(format!("goes on without a snapshot: {corruption}")));
+                outputs.push(self.warning(format!("goes on without a snapshot: {corruption}")));
                 let lost = store.lost_history(corruption.index, self.raft.log());
-                outputs.extend(lost.map(|line| self.notice(line)));
+                outputs.extend(lost.map(|line| self.warning(line)));
                 (id, None)
             }
         };

@@ -265,7 +265,7 @@ impl ClusterMember {
         let history_after = moved_after.unwrap_or(self.raft.log().base().operation_index);
         if installed == Installed::LogReplaced && self.raft.config().retain_all && history_after > committed {
             let first = history_after + 1;
-            outputs.push(self.notice(format!(
+            outputs.push(self.warning(format!(
                 "keeps all operations from index {first} on: no member could send earlier operations"
             )));
         }

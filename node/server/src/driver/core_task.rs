@@ -461,8 +461,8 @@ impl Core {
                 let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
                 let term = term.map(u64::from);
                 let index = notice.index().map(u64::from);
-                if matches!(notice, Notice::OutputsForHistory { .. }) {
-                    tracing::warn!(term, "{notice}");
+                if notice.is_warning() {
+                    tracing::warn!(term, peer = notice.peer(), index, "{notice}");
                 } else {
                     tracing::info!(term, peer = notice.peer(), index, "{notice}");
                 }

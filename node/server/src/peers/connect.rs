@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use raftlog_net::names::{Connection, Names, Socket};
+use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
 use raftlog_tls::{Client, Security, Settings};
@@ -120,7 +121,7 @@ async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> anyhow::
     let connecting = Names::of_process().connect(&url, tls, timeout, settings(timeout));
     match tokio::time::timeout(timeout, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(anyhow!(root_cause(&error))),
+        Ok(Err(error)) => Err(anyhow!(with_hidden_socket_hint(root_cause(&error), &url))),
         Err(_) => Err(anyhow!("no connection within {timeout:?}")),
     }
 }

@@ -1,7 +1,9 @@
 //! The log lines that trace each operation through the cluster. Scripts rely on their exact text.
 
 use std::fmt;
+use std::sync::LazyLock;
 
+use raftlog_process::systemd::LogDestination;
 use raftlog_raft::ids::{MemberId, NodeNumber, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_telemetry::story::{Story, StoryLine, Suppressed};
@@ -129,14 +131,33 @@ impl fmt::Display for Replicate {
     }
 }
 
+/// In the journal, heartbeats have the level debug, because they would displace the lines of all services of the host.
+fn heartbeat(peer: MemberName, term: Term, line: fmt::Arguments<'_>) {
+    static DESTINATION: LazyLock<LogDestination> = LazyLock::new(|| LogDestination::of(std::io::stdout()));
+    match *DESTINATION {
+        LogDestination::Journal => {
+            tracing::debug!(target: TARGET, peer = peer.node(), term = term.0, "{line}");
+        }
+        LogDestination::Other => tracing::info!(target: TARGET, peer = peer.node(), term = term.0, "{line}"),
+    }
+}
+
 /// This node sends a heartbeat as leader.
 pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberName, term: Term) {
-    tracing::info!(target: TARGET, peer = to.node(), term = term.0, "Leader Node {leader} sends AppendEntries (Heartbeat) to Node {to}");
+    heartbeat(
+        to,
+        term,
+        format_args!("Leader Node {leader} sends AppendEntries (Heartbeat) to Node {to}"),
+    );
 }
 
 /// This node receives a heartbeat.
 pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberName, term: Term) {
-    tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC AppendEntries called by Node {by}");
+    heartbeat(
+        by,
+        term,
+        format_args!("Node {node} runs RPC AppendEntries called by Node {by}"),
+    );
 }
 
 /// This node receives the offer of a leader's snapshot.

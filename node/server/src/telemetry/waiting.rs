@@ -1,6 +1,5 @@
 //! Reports on stderr why a node belongs to no cluster. Otherwise a node that was started by hand would wait in silence.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -9,6 +8,7 @@ use tokio::time::Instant;
 use crate::PROGRAM;
 use crate::config::Config;
 use raftlog_core::Status;
+use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
 /// Time for nodes that start together to form a cluster, before the first report and between reports.
 const FORMING: Duration = Duration::from_secs(5);
@@ -34,8 +34,7 @@ pub(crate) async fn report(config: &Config, mut status: watch::Receiver<std::syn
             },
             () = tokio::time::sleep_until(report_at), if reason.is_some() && reason != reported => {
                 if let Some(reason) = &reason {
-                    // A closed stderr does not matter to the node.
-                    let _ = writeln!(std::io::stderr(), "{PROGRAM}: {}", line(config, reason));
+                    print_to_stderr(JournalPriority::Warning, &format!("{PROGRAM}: {}", line(config, reason)));
                 }
                 reported = reason;
                 report_at = Instant::now() + FORMING;

@@ -608,7 +608,7 @@ impl Cluster {
                 self.upgrade_soon(number);
             }
             // A new node of the earlier version does not join a cluster of the later version.
-            Notice::Plain { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
+            Notice::Warning { what, .. } if self.is_too_old(number, what) => self.upgrade_soon(number),
             Notice::Consensus(ConsensusNotice::EntriesRejected { .. })
                 if self.pods[&number].forged.is_none() =>
             {

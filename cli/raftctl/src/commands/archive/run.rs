@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use indicatif::ProgressBar;
 use raftlog_archive::{Archiver, Event, Settings, Store};
 use raftlog_process::signals::Signals;
+use raftlog_process::systemd::{JournalPriority, LogDestination};
 use serde::Serialize;
 
 use super::{ArchiveArgs, milliseconds, source};
@@ -26,6 +27,8 @@ struct EventView {
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     message: String,
+    #[serde(skip)]
+    priority: JournalPriority,
     /// The period that `--keep` was read as; only in the event `begun`.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_seconds: Option<f64>,
@@ -113,17 +116,35 @@ fn print(
     view: &EventView,
 ) -> Result<(), Failure> {
     match format {
-        Format::Table => output.line(&view.message)?,
+        Format::Table => {
+            let prefix = LogDestination::of(std::io::stdout()).prefix(view.priority);
+            output.line(&format!("{prefix}{}", view.message))?;
+        }
         Format::Raw => output.line(&view.index.unwrap_or(0).to_string())?,
         Format::Json | Format::Yaml => records.record(output, view, &[], b"")?,
     }
     output.flush()
 }
 
+fn priority(event: &Event) -> JournalPriority {
+    match event {
+        Event::Missed(2.., _) | Event::Unrestorable(_) | Event::ErasureProblem(_) => JournalPriority::Error,
+        Event::Missed(..)
+        | Event::WithoutAttributes(..)
+        | Event::NoSnapshot(_)
+        | Event::ConsumersProblem(_)
+        | Event::NotDeleted(_)
+        | Event::CannotErase(_)
+        | Event::Failing(_) => JournalPriority::Warning,
+        _ => JournalPriority::Info,
+    }
+}
+
 /// `None` for events that only the status shows.
 fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView> {
     let keep = settings.keep.filter(|_| matches!(event, Event::Begun(..)));
     let url = store.url();
+    let priority = priority(&event);
     let (event, index, message) = match event {
         Event::Size(_)
         | Event::Deleted(0)
@@ -222,6 +243,7 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
         event,
         index,
         message,
+        priority,
         keep_seconds: keep.map(|keep| keep.as_secs_f64()),
     })
 }

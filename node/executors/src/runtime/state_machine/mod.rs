@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
@@ -296,7 +297,10 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
         .initial_connection_window_size(WINDOW_BYTES);
     let channel = match timeout(CONNECT_MAX, raftlog_net::names::open(endpoint)).await {
         Ok(Ok(channel)) => channel,
-        Ok(Err(error)) => return Err(Failure::no_connection(&format!(": {}", root_cause(&error)))),
+        Ok(Err(error)) => {
+            let why = with_hidden_socket_hint(root_cause(&error), url);
+            return Err(Failure::no_connection(&format!(": {why}")));
+        }
         Err(_) => return Err(Failure::no_connection(&format!(" within {CONNECT_MAX:?}"))),
     };
     Ok(StateMachineClient::new(channel)
