@@ -1,4 +1,5 @@
 # Settings to decide on before production. Sizes are starting points: measure, and adjust them. Only volumes cannot shrink.
+# This cluster drops old operations, and has no backup. To keep them, start from production-event-store.yaml.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:

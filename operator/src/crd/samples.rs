@@ -6,12 +6,16 @@ use super::RaftCluster;
 use super::validator::CrdValidator;
 use crate::resources::tests::from_yaml;
 
-const SAMPLES: [(&str, &str); 10] = [
+const SAMPLES: [(&str, &str); 11] = [
     ("minimal", include_str!("../../../deploy/samples/minimal.yaml")),
     ("demo", include_str!("../../../deploy/samples/demo.yaml")),
     (
         "production",
         include_str!("../../../deploy/samples/production.yaml"),
+    ),
+    (
+        "production-event-store",
+        include_str!("../../../deploy/samples/production-event-store.yaml"),
     ),
     ("http", include_str!("../../../deploy/samples/http.yaml")),
     ("exec", include_str!("../../../deploy/samples/exec.yaml")),
@@ -57,8 +61,13 @@ fn schedule(constraint: &TopologySpreadConstraint, machines: &mut [i32]) -> bool
 }
 
 #[test]
-fn the_production_sample_tolerates_the_loss_and_the_drain_of_a_machine() {
-    let spec = sample("production").spec;
+fn the_production_samples_tolerate_the_loss_and_the_drain_of_a_machine() {
+    assert_tolerates_loss_and_drain("production");
+    assert_tolerates_loss_and_drain("production-event-store");
+}
+
+fn assert_tolerates_loss_and_drain(name: &str) {
+    let spec = sample(name).spec;
     let majority = spec.replicas / 2 + 1;
     let constraints = spec.topology_spread_constraints.unwrap();
     let hosts = constraints
