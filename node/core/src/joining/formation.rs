@@ -180,7 +180,7 @@ impl Formation {
         }
         if !duplicates.is_empty() {
             return format!(
-                "{}: one of the data directories is a copy, and has no operations to lose: empty it",
+                "has found that {}: one of the data directories is a copy, and has no operations to lose: empty it",
                 duplicates.join(", ")
             );
         }
@@ -204,12 +204,12 @@ impl Formation {
         let own_id = self.own.id;
         if members.contains(&own_id) {
             return format!(
-                "Node {node} lists member {own_id} in cluster {cluster}; it waits to receive the log"
+                "has found that Node {node} lists member {own_id} in cluster {cluster}; it waits to receive the log"
             );
         }
         format!(
-            "Node {node} belongs to cluster {cluster}, which does not list member {own_id}: this data directory is new or was \
-             emptied, so this node is a new member; it waits to be added as a new member"
+            "has found that Node {node} belongs to cluster {cluster}, which does not list member {own_id}: this data directory is new or \
+             was emptied, so this node is a new member; it waits to be added as a new member"
         )
     }
 }
@@ -413,6 +413,11 @@ mod tests {
         for (reports, text) in cases {
             let reason = formation(1, &reports).waiting_for();
             assert!(reason.contains(text), "{reason}");
+            // Log lines and findings put a subject before the reason.
+            assert!(
+                reason.starts_with("belongs ") || reason.starts_with("has "),
+                "{reason}"
+            );
         }
     }
 
