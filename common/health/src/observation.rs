@@ -32,6 +32,7 @@ impl Observation {
     /// A node that has given its status.
     pub fn answered(endpoint: String, mut status: NodeStatus) -> Self {
         released::add_typed_reasons(&mut status);
+        released::forget_removed_members(&mut status);
         Self {
             endpoint,
             status: Some(status),

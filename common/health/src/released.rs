@@ -1,4 +1,4 @@
-//! Turns the sentences of released nodes and replicators, which send no typed reasons, into the typed form.
+//! Turns the sentences of released nodes and replicators, which send no typed reasons, into the typed form, and corrects their statuses.
 //!
 //! Their wording is frozen. No other module reads the sentences of a node, and a new kind of reason needs nothing here.
 
@@ -16,6 +16,14 @@ pub(crate) fn add_typed_reasons(status: &mut NodeStatus) {
         && failure.message.starts_with("no connection")
     {
         failure.set_kind(ExecutorFailureKind::Unreachable);
+    }
+}
+
+/// Up to version 0.4.0, a node goes on reporting that it cannot reach a member that was removed.
+pub(crate) fn forget_removed_members(status: &mut NodeStatus) {
+    if let Some(configuration) = &status.configuration {
+        let is_listed = |id| configuration.members.iter().any(|member| member.member_id == id);
+        status.unreachable.retain(|failure| is_listed(failure.member_id));
     }
 }
 
@@ -55,7 +63,7 @@ fn kind(part: &str) -> NotReadyKind {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus};
+    use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus, UnreachableMember};
 
     use super::*;
 
@@ -156,5 +164,17 @@ mod tests {
             let failure = status.replicator.unwrap().executor.unwrap().failure.unwrap();
             assert_eq!(failure.kind(), expected);
         }
+    }
+
+    #[test]
+    fn removed_members_are_not_unreachable() {
+        let unreachable = |member_id| UnreachableMember {
+            member_id,
+            ..UnreachableMember::default()
+        };
+        let mut status = crate::tests::fixture::healthy(1).status.unwrap();
+        status.unreachable = vec![unreachable(2), unreachable(99)];
+        let observed = crate::Observation::answered(String::new(), status);
+        assert_eq!(observed.status.unwrap().unreachable, [unreachable(2)]);
     }
 }

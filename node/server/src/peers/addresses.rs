@@ -27,6 +27,8 @@ pub(crate) struct Addresses {
 #[derive(Debug, Default)]
 struct State {
     members: BTreeMap<MemberId, Known>,
+    /// The latest configuration. A link or a lookup may still report a member that it does not list.
+    configuration: Option<Configuration>,
     /// The members with a failure in the order of their node numbers, for the status.
     unreachable: Arc<[Unreachable]>,
 }
@@ -108,6 +110,7 @@ impl Addresses {
     pub(crate) fn retain(&self, configuration: &Configuration) {
         let mut state = self.state();
         state.members.retain(|&id, _| configuration.member(id).is_some());
+        state.configuration = Some(configuration.clone());
         state.publish();
     }
 
@@ -132,6 +135,9 @@ impl State {
         let failures = self.members.values();
         let failures = failures.filter_map(|known| known.connection.as_ref().or(known.name.as_ref()));
         let mut unreachable: Vec<Unreachable> = failures.cloned().collect();
+        if let Some(configuration) = &self.configuration {
+            unreachable.retain(|failure| configuration.member(failure.member_id).is_some());
+        }
         unreachable.sort_by_key(|member| member.node);
         self.unreachable = unreachable.into();
     }
@@ -196,5 +202,8 @@ mod tests {
         assert_eq!(told(), ["2: no such name"]);
         addresses.retain(&Configuration::new(LogIndex(1), vec![member(1)]));
         assert!(told().is_empty());
+        addresses.failed(&member(2), "refused");
+        addresses.resolved(&member(2), Err(anyhow::anyhow!("no such name")));
+        assert!(told().is_empty(), "member 2 was removed");
     }
 }

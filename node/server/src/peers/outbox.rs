@@ -79,8 +79,8 @@ impl Outbox {
         let current = &self.configuration;
         let previous = &self.previous;
         self.queues.retain(|&id, queue| {
-            let listed = current.member(id).or_else(|| previous.member(id));
-            if let Some(member) = listed {
+            let listed = peer_in(current, previous, id);
+            if let Some(member) = &listed {
                 queue.peer.send_if_modified(|peer| {
                     let has_changed = peer != member;
                     peer.clone_from(member);
@@ -139,8 +139,8 @@ impl Outbox {
     /// Queues a message, or drops it if the queue is full.
     pub(crate) fn send(&mut self, to: MemberId, message: Outgoing) -> Sent {
         if !self.queues.contains_key(&to) {
-            let listed = self.configuration.member(to).or_else(|| self.previous.member(to));
-            let Some(queue) = listed.map(|peer| self.start_link(peer)) else {
+            let listed = peer_in(&self.configuration, &self.previous, to);
+            let Some(queue) = listed.map(|peer| self.start_link(&peer)) else {
                 return Sent::Queued;
             };
             self.queues.insert(to, queue);
@@ -160,6 +160,16 @@ impl Outbox {
         queue.full = true;
         Sent::Dropped
     }
+}
+
+/// The peer for a link. A removed member is no voter, so its link stops connecting once there is nothing to send.
+fn peer_in(current: &Configuration, previous: &Configuration, id: MemberId) -> Option<Member> {
+    current.member(id).cloned().or_else(|| {
+        Some(Member {
+            voter: false,
+            ..previous.member(id)?.clone()
+        })
+    })
 }
 
 #[cfg(test)]
@@ -215,5 +225,13 @@ mod tests {
             "member 3 was just removed"
         );
         assert_eq!(queues_after(&configuration(4, &[1])), [1]);
+    }
+
+    #[test]
+    fn link_to_a_removed_voter_is_not_kept_open() {
+        let current = configuration(2, &[1]);
+        let previous = configuration(1, &[1, 2]);
+        let is_voter = |id| peer_in(&current, &previous, MemberId::new(id).unwrap()).map(|peer| peer.voter);
+        assert_eq!([1, 2, 3].map(is_voter), [Some(true), Some(false), None]);
     }
 }
