@@ -18,6 +18,7 @@ pub mod member;
 mod observation;
 mod raft_status_view;
 mod released;
+mod rollback;
 mod situation;
 #[cfg(test)]
 mod tests;
@@ -33,4 +34,5 @@ pub use deliver::{ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus,
 pub use findings::{Advice, Finding, Impact, Problem, feature_findings, findings, notes};
 pub use observation::{Hidden, NoStatus, Observation, Silence};
 pub use raft_status_view::{RaftStatusView, newest_configuration};
+pub use rollback::UpgradeRollback;
 pub use situation::{Holdback, Situation, Writes};

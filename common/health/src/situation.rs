@@ -4,13 +4,14 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use raftlog_proto::v1::{FeatureLevelWait, Member, NodeStatus, ParkingStatus};
+use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, Member, NodeStatus, ParkingStatus};
 
 use crate::{
     copies::Copies,
     member::{self, Lack},
     observation::{Hidden, Observation},
     raft_status_view::{newest_configuration, progress},
+    rollback::UpgradeRollback,
     words,
 };
 
@@ -35,14 +36,14 @@ pub enum Writes {
 }
 
 /// Why the feature level is below what a member supports.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Holdback<'a> {
     /// Only the leader knows, and it does not answer.
     NoLeader,
     /// The leader, with this node number, does not know that there is a higher level.
     OldLeader(u32),
     /// The leader says why.
-    Wait(&'a FeatureLevelWait),
+    Wait(&'a FeatureLevelWait, UpgradeRollback),
 }
 
 impl std::fmt::Display for Holdback<'_> {
@@ -52,7 +53,20 @@ impl std::fmt::Display for Holdback<'_> {
                 formatter.write_str("only the leader knows what it waits for, and no leader answers here")
             }
             Self::OldLeader(node) => write!(formatter, "node {node}, the leader, supports no higher level"),
-            Self::Wait(wait) => formatter.write_str(&wait.message),
+            // The leader does not know the directories of the other members.
+            Self::Wait(wait, rollback) => match wait.kind() {
+                FeatureLevelWaitKind::Delay => write!(
+                    formatter,
+                    "the leader raises the level in {} s, and {rollback}: wait, or run 'raftctl feature-level raise'",
+                    wait.remaining_milliseconds.div_ceil(1_000)
+                ),
+                FeatureLevelWaitKind::Command => write!(
+                    formatter,
+                    "a cluster with --retain-all raises the level only on command, and {rollback}: upgrade the archiver, and run \
+                     'raftctl feature-level raise'"
+                ),
+                _ => formatter.write_str(&wait.message),
+            },
         }
     }
 }
@@ -165,7 +179,9 @@ impl<'a> Situation<'a> {
             return Some(Holdback::NoLeader);
         };
         let old = (leader.feature_level_max <= level).then_some(Holdback::OldLeader(leader.node));
-        leader.feature_level_wait.as_ref().map(Holdback::Wait).or(old)
+        let wait = leader.feature_level_wait.as_ref();
+        wait.map(|wait| Holdback::Wait(wait, UpgradeRollback::of(self, level)))
+            .or(old)
     }
 
     /// The parked operations by node number, without the copies that followers hold of what the leader has parked.

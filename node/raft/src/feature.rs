@@ -131,12 +131,11 @@ impl fmt::Display for Holdback {
             }
             Self::Delay(remaining) => write!(
                 f,
-                "the leader raises the level in {} s, and until then the upgrade can be undone: wait, or run 'raftctl feature-level raise'",
+                "the leader raises the level in {} s: wait, or run 'raftctl feature-level raise'",
                 remaining.as_millis().div_ceil(1_000)
             ),
             Self::Command => f.write_str(
-                "a cluster with --retain-all raises the level only on command, and until then the upgrade can be undone: upgrade the \
-                 archiver, and run 'raftctl feature-level raise'",
+                "a cluster with --retain-all raises the level only on command: upgrade the archiver, and run 'raftctl feature-level raise'",
             ),
             Self::Raising => f.write_str("the leader is raising the level: try again in a moment"),
         }

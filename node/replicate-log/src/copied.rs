@@ -20,6 +20,8 @@ pub struct CopiedOperations {
     pub last: OperationIndex,
     /// The commit index of the source. The operations obey all erasures up to it.
     pub source_commit: OperationIndex,
+    /// The copy continues, so the receiver commits only whole submissions. Its own node sets this.
+    pub more_follow: bool,
     records: Bytes,
 }
 
@@ -39,6 +41,7 @@ impl CopiedOperations {
             first: operations.first().map_or(OperationIndex(0), |first| first.index),
             last: operations.last().map_or(OperationIndex(0), |last| last.index),
             source_commit,
+            more_follow: false,
             records: records.into(),
         }
     }
@@ -75,6 +78,7 @@ impl From<CopiedOperations> for v1::CopiedOperations {
             first_index: copied.first.0,
             last_index: copied.last.0,
             source_commit_index: copied.source_commit.0,
+            more_follow: copied.more_follow,
             records: copied.records,
         }
     }
@@ -86,6 +90,7 @@ impl From<v1::CopiedOperations> for CopiedOperations {
             first: OperationIndex(copied.first_index),
             last: OperationIndex(copied.last_index),
             source_commit: OperationIndex(copied.source_commit_index),
+            more_follow: copied.more_follow,
             records: copied.records,
         }
     }

@@ -92,6 +92,8 @@ pub struct Position {
     pub awaits_snapshot: bool,
     /// It has promised to keep all operations. The promise holds without `retain_all`, as long as the node has that setting.
     pub has_promised: bool,
+    /// The feature level that a version has to support to read its directory; absent from replicators of earlier versions.
+    pub directory_level: Option<FeatureLevel>,
 }
 
 impl Position {
@@ -313,6 +315,7 @@ impl Position {
             executes_all: self.executes_all,
             awaits_snapshot: self.awaits_snapshot,
             has_promised: self.has_promised,
+            directory_feature_level: self.directory_level.map_or(0, |level| level.get().into()),
         }
     }
 
@@ -333,6 +336,9 @@ impl Position {
             executes_all: position.executes_all,
             awaits_snapshot: position.awaits_snapshot,
             has_promised: position.has_promised,
+            directory_level: FeatureLevel::new(
+                position.directory_feature_level.try_into().unwrap_or(u8::MAX),
+            ),
         }
     }
 }
@@ -496,6 +502,7 @@ mod tests {
             FromReplicator::Position(Position::default()),
             FromReplicator::Position(Position {
                 has_promised: true,
+                directory_level: Some(FeatureLevel::CHUNKS),
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
                 first_index: OperationIndex(2),

@@ -43,7 +43,7 @@ pub enum ErrorReason {
     ConfigurationChanged = 17,
     /// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
     InvalidChange = 18,
-    /// The member to promote has not caught up with the log. Nothing was changed.
+    /// The member to promote has not caught up with the log, or is not ready. Nothing was changed.
     NotCaughtUp = 19,
     /// No majority of the new voters responds to the leader. Nothing was changed.
     WouldLoseQuorum = 20,
@@ -985,7 +985,7 @@ pub struct MemberProgress {
     pub last_contact_milliseconds: u64,
     #[prost(uint64, tag = "5")]
     pub in_flight_bytes: u64,
-    /// The member responds, and holds all entries that are older than the minimum election timeout: it can be promoted.
+    /// The member responds, and holds all entries that are older than the minimum election timeout. A promotion needs that.
     #[prost(bool, tag = "6")]
     pub caught_up: bool,
     /// The lowest and the highest feature level that the member supports; 0 until it has reported them to this leader.
@@ -1038,6 +1038,10 @@ pub struct ReplicatorStatus {
     /// it was of an old version when it last connected.
     #[prost(uint32, tag = "11")]
     pub feature_level_max: u32,
+    /// The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
+    /// restore, it may be above the level of the cluster. 0 if it is unknown.
+    #[prost(uint32, tag = "12")]
+    pub directory_feature_level: u32,
 }
 /// The committed operations that a replicator has not executed, as its node has observed them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1209,7 +1213,7 @@ pub enum FeatureLevelWaitKind {
     OldNode = 2,
     NoReplicator = 3,
     OldReplicator = 4,
-    /// All members support the level, and the upgrade can still be undone.
+    /// All members support the level, and --feature-level-delay has not ended.
     Delay = 5,
     /// The leader is about to raise the level.
     Raising = 6,
@@ -3733,7 +3737,8 @@ pub struct DeclareConsumerRequest {
     /// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
     /// the filter are given up.
     ///
-    /// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
+    /// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes. The return
+    /// to a delay from before a longer one needs no update, so that the previous release of a service can start, and waits in the same way.
     #[prost(bool, tag = "3")]
     pub update: bool,
     /// The name of the worker that declares, as in its pulls.
@@ -6037,6 +6042,9 @@ pub struct CopiedOperations {
     /// Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian.
     #[prost(bytes = "bytes", tag = "4")]
     pub records: ::prost::bytes::Bytes,
+    /// Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions.
+    #[prost(bool, tag = "5")]
+    pub more_follow: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {
@@ -6669,6 +6677,9 @@ pub struct Position {
     /// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
     #[prost(bool, tag = "14")]
     pub has_promised: bool,
+    /// As in ReplicatorStatus.
+    #[prost(uint32, tag = "15")]
+    pub directory_feature_level: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -9113,9 +9124,9 @@ pub struct ChangeMembershipRequest {
     /// 1 to 64 changes, which are made together, in this order.
     #[prost(message, repeated, tag = "2")]
     pub changes: ::prost::alloc::vec::Vec<MembershipChange>,
-    /// Also promote a learner that has not caught up, and make a change after which no majority of the voters responds. Without force these
-    /// are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is refused with
-    /// NOT_CAUGHT_UP even with force.
+    /// Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
+    /// Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
+    /// refused with NOT_CAUGHT_UP even with force.
     #[prost(bool, tag = "3")]
     pub force: bool,
     /// Only check the change, and return the configuration that it would lead to.

@@ -470,9 +470,9 @@ type ChangeMembershipRequest struct {
 	ExpectedVersion uint64 `protobuf:"varint,1,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// 1 to 64 changes, which are made together, in this order.
 	Changes []*MembershipChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	// Also promote a learner that has not caught up, and make a change after which no majority of the voters responds. Without force these
-	// are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is refused with
-	// NOT_CAUGHT_UP even with force.
+	// Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
+	// Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
+	// refused with NOT_CAUGHT_UP even with force.
 	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	// Only check the change, and return the configuration that it would lead to.
 	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`

@@ -1089,7 +1089,8 @@ type DeclareConsumerRequest struct {
 	// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
 	// the filter are given up.
 	//
-	// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
+	// A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes. The return
+	// to a delay from before a longer one needs no update, so that the previous release of a service can start, and waits in the same way.
 	Update bool `protobuf:"varint,3,opt,name=update,proto3" json:"update,omitempty"`
 	// The name of the worker that declares, as in its pulls.
 	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`

@@ -64,7 +64,7 @@ const (
 	ErrorReason_CONFIGURATION_CHANGED ErrorReason = 17
 	// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
 	ErrorReason_INVALID_CHANGE ErrorReason = 18
-	// The member to promote has not caught up with the log. Nothing was changed.
+	// The member to promote has not caught up with the log, or is not ready. Nothing was changed.
 	ErrorReason_NOT_CAUGHT_UP ErrorReason = 19
 	// No majority of the new voters responds to the leader. Nothing was changed.
 	ErrorReason_WOULD_LOSE_QUORUM ErrorReason = 20

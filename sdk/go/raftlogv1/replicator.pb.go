@@ -660,7 +660,9 @@ type CopiedOperations struct {
 	// The commit index of the source. The operations obey all erasures up to it.
 	SourceCommitIndex uint64 `protobuf:"varint,3,opt,name=source_commit_index,json=sourceCommitIndex,proto3" json:"source_commit_index,omitempty"`
 	// Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian.
-	Records       []byte `protobuf:"bytes,4,opt,name=records,proto3" json:"records,omitempty"`
+	Records []byte `protobuf:"bytes,4,opt,name=records,proto3" json:"records,omitempty"`
+	// Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions.
+	MoreFollow    bool `protobuf:"varint,5,opt,name=more_follow,json=moreFollow,proto3" json:"more_follow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -721,6 +723,13 @@ func (x *CopiedOperations) GetRecords() []byte {
 		return x.Records
 	}
 	return nil
+}
+
+func (x *CopiedOperations) GetMoreFollow() bool {
+	if x != nil {
+		return x.MoreFollow
+	}
+	return false
 }
 
 type ReadOwnHistoryRequest struct {
@@ -3975,9 +3984,11 @@ type Position struct {
 	// The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
 	AwaitsSnapshot bool `protobuf:"varint,13,opt,name=awaits_snapshot,json=awaitsSnapshot,proto3" json:"awaits_snapshot,omitempty"`
 	// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
-	HasPromised   bool `protobuf:"varint,14,opt,name=has_promised,json=hasPromised,proto3" json:"has_promised,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasPromised bool `protobuf:"varint,14,opt,name=has_promised,json=hasPromised,proto3" json:"has_promised,omitempty"`
+	// As in ReplicatorStatus.
+	DirectoryFeatureLevel uint32 `protobuf:"varint,15,opt,name=directory_feature_level,json=directoryFeatureLevel,proto3" json:"directory_feature_level,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Position) Reset() {
@@ -4106,6 +4117,13 @@ func (x *Position) GetHasPromised() bool {
 		return x.HasPromised
 	}
 	return false
+}
+
+func (x *Position) GetDirectoryFeatureLevel() uint32 {
+	if x != nil {
+		return x.DirectoryFeatureLevel
+	}
+	return 0
 }
 
 type Progress struct {
@@ -4521,14 +4539,16 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x124\n" +
 	"\x06copied\x18\x04 \x01(\v2\x1c.raftlog.v1.CopiedOperationsR\x06copied\x12/\n" +
 	"\x05range\x18\x05 \x01(\v2\x19.raftlog.v1.EraseResponseR\x05range\x123\n" +
-	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\x9c\x01\n" +
+	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xbd\x01\n" +
 	"\x10CopiedOperations\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12.\n" +
 	"\x13source_commit_index\x18\x03 \x01(\x04R\x11sourceCommitIndex\x12\x18\n" +
-	"\arecords\x18\x04 \x01(\fR\arecords\"m\n" +
+	"\arecords\x18\x04 \x01(\fR\arecords\x12\x1f\n" +
+	"\vmore_follow\x18\x05 \x01(\bR\n" +
+	"moreFollow\"m\n" +
 	"\x15ReadOwnHistoryRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"Z\n" +
@@ -4758,7 +4778,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12!\n" +
 	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x12'\n" +
-	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\x81\x04\n" +
+	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xb9\x04\n" +
 	"\bPosition\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
@@ -4779,7 +4799,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"retain_all\x18\v \x01(\bR\tretainAll\x12!\n" +
 	"\fexecutes_all\x18\f \x01(\bR\vexecutesAll\x12'\n" +
 	"\x0fawaits_snapshot\x18\r \x01(\bR\x0eawaitsSnapshot\x12!\n" +
-	"\fhas_promised\x18\x0e \x01(\bR\vhasPromised\"\xc7\x03\n" +
+	"\fhas_promised\x18\x0e \x01(\bR\vhasPromised\x126\n" +
+	"\x17directory_feature_level\x18\x0f \x01(\rR\x15directoryFeatureLevel\"\xc7\x03\n" +
 	"\bProgress\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12!\n" +

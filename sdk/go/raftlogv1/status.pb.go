@@ -233,7 +233,7 @@ const (
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_OLD_NODE       FeatureLevelWaitKind = 2
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR  FeatureLevelWaitKind = 3
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR FeatureLevelWaitKind = 4
-	// All members support the level, and the upgrade can still be undone.
+	// All members support the level, and --feature-level-delay has not ended.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_DELAY FeatureLevelWaitKind = 5
 	// The leader is about to raise the level.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_RAISING FeatureLevelWaitKind = 6
@@ -1410,7 +1410,7 @@ type MemberProgress struct {
 	// Milliseconds since the leader sent the last message that the member has answered.
 	LastContactMilliseconds uint64 `protobuf:"varint,4,opt,name=last_contact_milliseconds,json=lastContactMilliseconds,proto3" json:"last_contact_milliseconds,omitempty"`
 	InFlightBytes           uint64 `protobuf:"varint,5,opt,name=in_flight_bytes,json=inFlightBytes,proto3" json:"in_flight_bytes,omitempty"`
-	// The member responds, and holds all entries that are older than the minimum election timeout: it can be promoted.
+	// The member responds, and holds all entries that are older than the minimum election timeout. A promotion needs that.
 	CaughtUp bool `protobuf:"varint,6,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
 	// The lowest and the highest feature level that the member supports; 0 until it has reported them to this leader.
 	FeatureLevelMin uint32 `protobuf:"varint,7,opt,name=feature_level_min,json=featureLevelMin,proto3" json:"feature_level_min,omitempty"`
@@ -1561,8 +1561,11 @@ type ReplicatorStatus struct {
 	// The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
 	// it was of an old version when it last connected.
 	FeatureLevelMax uint32 `protobuf:"varint,11,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
+	// restore, it may be above the level of the cluster. 0 if it is unknown.
+	DirectoryFeatureLevel uint32 `protobuf:"varint,12,opt,name=directory_feature_level,json=directoryFeatureLevel,proto3" json:"directory_feature_level,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ReplicatorStatus) Reset() {
@@ -1668,6 +1671,13 @@ func (x *ReplicatorStatus) GetRetainAll() bool {
 func (x *ReplicatorStatus) GetFeatureLevelMax() uint32 {
 	if x != nil {
 		return x.FeatureLevelMax
+	}
+	return 0
+}
+
+func (x *ReplicatorStatus) GetDirectoryFeatureLevel() uint32 {
+	if x != nil {
+		return x.DirectoryFeatureLevel
 	}
 	return 0
 }
@@ -1880,7 +1890,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x18replicator_feature_level\x18\v \x01(\rR\x16replicatorFeatureLevel\x12\x1d\n" +
 	"\n" +
 	"retain_all\x18\f \x01(\bR\tretainAllB\x16\n" +
-	"\x14_clock_offset_micros\"\xb0\x03\n" +
+	"\x14_clock_offset_micros\"\xe8\x03\n" +
 	"\x10ReplicatorStatus\x12\x1c\n" +
 	"\tconnected\x18\x01 \x01(\bR\tconnected\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -1896,7 +1906,8 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"retain_all\x18\n" +
 	" \x01(\bR\tretainAll\x12*\n" +
-	"\x11feature_level_max\x18\v \x01(\rR\x0ffeatureLevelMax\"\xdc\x01\n" +
+	"\x11feature_level_max\x18\v \x01(\rR\x0ffeatureLevelMax\x126\n" +
+	"\x17directory_feature_level\x18\f \x01(\rR\x15directoryFeatureLevel\"\xdc\x01\n" +
 	"\x10ExecutionBacklog\x12-\n" +
 	"\x04pace\x18\x01 \x01(\x0e2\x19.raftlog.v1.ExecutionPaceR\x04pace\x12/\n" +
 	"\x13waited_milliseconds\x18\x02 \x01(\x04R\x12waitedMilliseconds\x121\n" +

@@ -170,7 +170,7 @@ fn clocks(situation: &Situation<'_>) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::{MemberProgress, NodeStatus};
+    use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, MemberProgress, NodeStatus};
 
     use super::*;
     use crate::observation::Observation;
@@ -281,5 +281,29 @@ mod tests {
             with_old_leader,
             ["The feature level stays at 1 for now: node 1, the leader, supports no higher level"]
         );
+    }
+
+    #[test]
+    fn upgrade_can_be_undone_only_if_no_directory_has_had_a_later_level() {
+        for kind in [FeatureLevelWaitKind::Delay, FeatureLevelWaitKind::Command] {
+            for (level, expected) in [
+                (3, "can be undone"),
+                (5, "on node 2 has had level 5"),
+                (0, "not checked"),
+            ] {
+                let nodes = cluster(|view| {
+                    view.feature_level_max = 5;
+                    view.feature_level_wait = Some(FeatureLevelWait {
+                        kind: kind.into(),
+                        message: "an old leader says that the upgrade can be undone".to_owned(),
+                        ..FeatureLevelWait::default()
+                    });
+                    replicator(view).directory_feature_level = if view.node == 2 { level } else { 3 };
+                });
+                let note = level_note(&Situation::new(&nodes)).unwrap();
+                assert!(note.contains(expected), "{note}");
+                assert_eq!(note.contains("can be undone"), level == 3, "{note}");
+            }
+        }
     }
 }

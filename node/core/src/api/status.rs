@@ -385,6 +385,8 @@ pub struct ReplicatorView {
     pub client_port: u16,
     /// The highest feature level that the replicator supports; `None` while no stream is open.
     pub feature_level: Option<FeatureLevel>,
+    /// The feature level that a version had to support to read the replicator's directory, when the replicator last connected.
+    pub directory_level: Option<FeatureLevel>,
     /// The replicator drops no operation.
     pub retain_all: bool,
 }

@@ -112,7 +112,7 @@ impl Copying {
         }
     }
 
-    /// Passes answers on, in order, to a replicator that has committed the operations up to `confirmed`.
+    /// Passes answers on, in order, to a replicator that has received the operations up to `confirmed`.
     pub(super) fn feed(&mut self, now: Time, confirmed: OperationIndex, steps: &mut Vec<Step>) {
         while self.unconfirmed.pop_front_if(|last| *last <= confirmed).is_some() {}
         let is_answered = |range: &mut Range| matches!(range.stage, Stage::Received(_) | Stage::Failed);
@@ -120,7 +120,8 @@ impl Copying {
             && self.unconfirmed.len() < UNCONFIRMED_MAX
             && let Some(range) = self.ranges.pop_front_if(is_answered)
         {
-            if let Stage::Received(operations) = range.stage {
+            if let Stage::Received(mut operations) = range.stage {
+                operations.more_follow = range.last < self.target;
                 self.sent = range.last;
                 self.unconfirmed.push_back(range.last);
                 self.failures_in_a_row = 0;

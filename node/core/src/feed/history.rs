@@ -157,6 +157,8 @@ impl Feed {
             (StartAction::CutTo(commit), commit)
         };
         self.gap = None;
+        // The replicator drops its uncommitted operations, so they confirm no part of the copy.
+        self.progress.last_index = commit;
         self.state = State::Copying(Copying::new(reached, target, self.copy_turn));
         steps.push(Step::Send(ToReplicator::Start {
             action,
@@ -201,8 +203,9 @@ impl Feed {
         let State::Copying(copying) = &mut self.state else {
             return;
         };
-        let confirmed = self.progress.commit_index;
-        let is_empty = confirmed < self.progress.first_index;
+        // The commit index waits for the end of a submission, which may take many answers.
+        let confirmed = self.progress.last_index;
+        let is_empty = self.progress.commit_index < self.progress.first_index;
         let begins_later = view
             .history
             .moved_after

@@ -63,6 +63,8 @@ pub(super) struct Feed {
     retain_all: bool,
     /// The replicator that connected last had promised to keep all operations.
     has_promised: bool,
+    /// See [`Position::directory_level`].
+    directory_level: Option<FeatureLevel>,
     /// The replicator on this stream was sent [`ToReplicator::SealHistory`], or has no use for it.
     has_permitted_sealing: bool,
     last_copy_id: u64,
@@ -167,6 +169,7 @@ impl Feed {
             level: None,
             retain_all: false,
             has_promised: false,
+            directory_level: None,
             has_permitted_sealing: false,
             last_copy_id: 0,
             copy_turn: 0,
@@ -235,6 +238,7 @@ impl Feed {
             self.level = Some(position.feature_level);
             self.retain_all = position.retain_all;
             self.has_promised = position.has_promised;
+            self.directory_level = position.directory_level;
             self.leading = position.on_leader.then(Leading::default);
             self.executes_all = Some(position.executes_all);
             self.parking = ParkingFeed::default();
@@ -338,6 +342,7 @@ impl Feed {
             feature_level: self
                 .replicator_level()
                 .or(self.level.filter(|&level| level < FeatureLevel::LATEST)),
+            directory_level: self.directory_level,
             retain_all: self.retain_all,
         }
     }

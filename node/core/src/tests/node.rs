@@ -232,6 +232,7 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
 fn empty_position(on_leader: bool) -> Position {
     Position {
         has_promised: false,
+        directory_level: None,
         cluster_id: None,
         member_id: None,
         first_index: OperationIndex(0),

@@ -70,6 +70,7 @@ impl TestReplicator {
     pub(super) fn position(&self) -> Position {
         Position {
             has_promised: false,
+            directory_level: None,
             cluster_id: None,
             member_id: None,
             first_index: OperationIndex(if self.retain_all { self.begins_after + 1 } else { 0 }),

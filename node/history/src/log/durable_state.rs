@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 use replicate_log::OperationPosition;
@@ -96,6 +97,21 @@ impl DurableState {
         self.sealed.map_or(self.base, |sealed| sealed.last)
     }
 
+    /// The feature level that a version has to support to read a directory with this state.
+    pub fn feature_level(&self) -> FeatureLevel {
+        if self.sealed.is_some() {
+            FeatureLevel::CHUNKS
+        } else if self.has_attributes() {
+            FeatureLevel::ATTRIBUTES
+        } else {
+            FeatureLevel::FIRST
+        }
+    }
+
+    fn has_attributes(&self) -> bool {
+        self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0
+    }
+
     /// See [`Sealed::is_promised`].
     pub fn is_promised(&self) -> bool {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
@@ -110,9 +126,7 @@ impl DurableState {
         let mut out = Vec::with_capacity(163);
         let version = match (self.mark, self.ages.is_empty()) {
             _ if self.sealed.is_some() => VERSION,
-            _ if self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0 => {
-                VERSION_WITHOUT_CHUNKS
-            }
+            _ if self.has_attributes() => VERSION_WITHOUT_CHUNKS,
             (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
             (None, false) => VERSION_WITHOUT_MARK,
             (None, true) => VERSION_WITHOUT_AGES,

@@ -236,6 +236,7 @@ impl Replicator {
             executes_all: self.config.execution.parks && !self.execution.is_on_leader(),
             awaits_snapshot: self.awaits_snapshot,
             has_promised: self.log.has_promised(),
+            directory_level: Some(self.log.durable_state().feature_level()),
             retain_all: self.config.log.retain_all,
         }
     }
@@ -556,9 +557,14 @@ impl Replicator {
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
             ToReplicator::Copied(copied) => {
                 let operations = copied.unpack().map_err(|why| Rejected::Protocol(why.into()))?;
+                // Readers see what is committed, so the start of a submission waits for its rest.
+                let last_whole = operations
+                    .iter()
+                    .rfind(|it| it.ends_submission() || !copied.more_follow);
+                let commit = last_whole.map_or(committed, |operation| operation.index);
                 self.log.note_source(copied.source_commit);
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
-                self.commit_to(copied.last.min(agreed));
+                self.commit_to(commit.min(agreed));
             }
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),

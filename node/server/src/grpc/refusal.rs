@@ -470,6 +470,7 @@ mod tests {
                 progress,
                 executor,
                 client_port: 6001,
+                directory_level: None,
                 feature_level: Some(FeatureLevel::LATEST),
                 retain_all: false,
             };

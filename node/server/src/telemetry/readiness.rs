@@ -246,6 +246,7 @@ pub(crate) mod tests {
                 },
                 executor: None,
                 client_port: 6001,
+                directory_level: None,
                 feature_level: Some(FeatureLevel::LATEST),
                 retain_all: false,
             },

@@ -56,6 +56,7 @@ pub(crate) fn status_to_wire(
         client_address: config.replicator_address(status.replicator.client_port),
         backlog,
         feature_level_max: level_to_wire(status.replicator.feature_level),
+        directory_feature_level: level_to_wire(status.replicator.directory_level),
         first_index: status.replicator.progress.first_index.0,
         retain_all: status.replicator.retain_all,
     };

@@ -65,6 +65,7 @@ impl Copier {
             match step {
                 Step::Copy(request) => requests.push(*request),
                 Step::Send(ToReplicator::Copied(operations)) => {
+                    assert_eq!(operations.more_follow, operations.last < self.target);
                     self.fed.extend(operations.first.0..=operations.last.0);
                 }
                 Step::End(StreamEnd::StartOver { .. }) => self.has_ended = true,
@@ -92,6 +93,7 @@ impl Copier {
 
     fn confirm(&mut self, index: u64) {
         self.feed.progress(Progress {
+            last_index: OperationIndex(index),
             commit_index: OperationIndex(index),
             ..self.feed.reported_progress()
         });
@@ -190,4 +192,19 @@ fn interrupted_copy_asks_the_next_member_and_ignores_earlier_answers() {
     copier.answer(&earlier, 1..=3);
     copier.poll();
     assert!(copier.fed.is_empty());
+}
+
+#[test]
+fn a_submission_may_take_many_answers_before_it_is_committed() {
+    let mut copier = Copier::up_to(20);
+    let mut requests = copier.poll();
+    for index in 1..=20 {
+        copier.answer(&requests[0], [index]);
+        requests = copier.poll();
+        assert_eq!(copier.fed.last(), Some(&index));
+        copier.feed.progress(Progress {
+            last_index: OperationIndex(index),
+            ..copier.feed.reported_progress()
+        });
+    }
 }

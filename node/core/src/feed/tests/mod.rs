@@ -88,6 +88,7 @@ fn cluster(raw: u64) -> ClusterId {
 fn position(last: OperationPosition, commit: OperationPosition) -> Position {
     Position {
         has_promised: false,
+        directory_level: None,
         cluster_id: Some(cluster(1)),
         member_id: None,
         first_index: OperationIndex(1),

@@ -1,5 +1,6 @@
 //! A replicator that keeps all operations.
 
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::LogConfig;
 
@@ -91,4 +92,15 @@ fn snapshot_that_would_leave_a_gap_is_refused() {
         let is_refusal = |effect: &Effect| matches!(effect, Effect::Close(_, Refusal::Protocol { .. }));
         assert_eq!(rig.others.iter().any(is_refusal), held > 0);
     }
+}
+
+#[test]
+fn directory_keeps_the_level_of_its_formats() {
+    let (mut rig, stream) = filled(config(), &long_log(3));
+    assert_eq!(rig.core.position().directory_level, Some(FeatureLevel::FIRST));
+    let message = ToReplicator::SealHistory { retain_all: true };
+    rig.handle(Event::Received { stream, message });
+    rig.settle();
+    rig.restart_after_kill();
+    assert_eq!(rig.core.position().directory_level, Some(FeatureLevel::CHUNKS));
 }

@@ -149,6 +149,7 @@ fn position_is_the_first_message() {
     let stream = rig.opened();
     let empty = Position {
         feature_level: FeatureLevel::LATEST,
+        directory_level: Some(FeatureLevel::FIRST),
         ..Position::default()
     };
     let expected = Position {

@@ -1,8 +1,9 @@
-//! Snapshots end where submissions end.
+//! Snapshots and the commits of a copy end where submissions end.
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
 use raftlog_replicator_log::LogConfig;
+use replicate_log::CopiedOperations;
 
 use super::rig::{NODE, Rig, cluster, follows_in_submission};
 use crate::core::{
@@ -208,5 +209,23 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
             assert_eq!(snapshot(&mut rig).map(|position| position.index.0), Some(end));
             assert_eq!(rig.core.status().executed, ours[29].position());
         }
+    }
+}
+
+#[test]
+fn a_copy_commits_only_whole_submissions_until_its_end() {
+    let ours = submissions(&[3, 10, 5], 10);
+    let mut rig = Rig::with(config(ExecutorKind::None, 0), 1);
+    let stream = rig.started(StartAction::CutTo(OperationIndex(0)), 18);
+    for (range, more_follow, commit) in [
+        (0..5, true, 3),
+        (5..9, true, 3),
+        (9..14, true, 13),
+        (14..16, false, 16),
+    ] {
+        let mut copied = CopiedOperations::new(&ours[range], OperationIndex(18));
+        copied.more_follow = more_follow;
+        tell(&mut rig, stream, ToReplicator::Copied(copied));
+        assert_eq!(rig.core.status().commit.index.0, commit);
     }
 }

@@ -1,7 +1,7 @@
 //! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
 
 use kube::ResourceExt as _;
-use raftlog_health::Holdback;
+use raftlog_health::{Holdback, UpgradeRollback};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::Context;
@@ -22,26 +22,25 @@ impl Context<'_> {
                     format!("the cluster is at feature level {level}, the highest that its nodes support");
                 return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
             }
-            (_, Some(Holdback::OldLeader(node))) => self.cause(&FeatureLevelWait {
-                kind: FeatureLevelWaitKind::OldNode.into(),
-                node,
-                ..FeatureLevelWait::default()
-            }),
-            (_, Some(Holdback::Wait(wait))) => self.cause(wait),
+            (_, Some(Holdback::OldLeader(node))) => ("OldNode", self.old_container(node, "node")),
+            (_, Some(Holdback::Wait(wait, rollback))) => self.cause(wait, &rollback),
         };
         let message = format!("the cluster is at feature level {level}: {why}");
         ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)
     }
 
+    fn old_container(&self, node: u32, container: &str) -> String {
+        let pod = names::pod(&self.desired.cluster.name_any(), node);
+        format!(
+            "the {container} of {pod} supports no higher level; upgrade spec.image.{container}, or wait for its rollout"
+        )
+    }
+
     /// The reason and the message for a level that is not raised. The leader's own message is not used, because it is written for users
     /// without an operator and changes every second.
-    fn cause(&self, wait: &FeatureLevelWait) -> (&'static str, String) {
+    fn cause(&self, wait: &FeatureLevelWait, rollback: &UpgradeRollback) -> (&'static str, String) {
         let pod = names::pod(&self.desired.cluster.name_any(), wait.node);
-        let old = |container: &str| {
-            format!(
-                "the {container} of {pod} supports no higher level; upgrade spec.image.{container}, or wait for its rollout"
-            )
-        };
+        let old = |container| self.old_container(wait.node, container);
         match wait.kind() {
             FeatureLevelWaitKind::OldNode => ("OldNode", old("node")),
             FeatureLevelWaitKind::OldReplicator => ("OldReplicator", old("replicator")),
@@ -56,13 +55,15 @@ impl Context<'_> {
             FeatureLevelWaitKind::Delay => (
                 "Delay",
                 format!(
-                    "the leader raises it within {} min, and until then the upgrade can be undone; raftctl feature-level raise ends the wait",
+                    "the leader raises it within {} min, and {rollback}; raftctl feature-level raise ends the wait",
                     wait.remaining_milliseconds.div_ceil(60_000)
                 ),
             ),
             FeatureLevelWaitKind::Command => (
                 "AwaitsCommand",
-                "it keeps all operations, so it waits for raftctl feature-level raise, and until then the upgrade can be undone".into(),
+                format!(
+                    "it keeps all operations, so it waits for raftctl feature-level raise, and {rollback}"
+                ),
             ),
             FeatureLevelWaitKind::Raising => ("Raising", "the leader is raising it".into()),
             FeatureLevelWaitKind::Unspecified => ("HeldBack", excerpt(&wait.message)),

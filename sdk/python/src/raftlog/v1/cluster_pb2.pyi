@@ -233,9 +233,9 @@ class ChangeMembershipRequest(_message.Message):
     expected_version: _builtins.int
     """Version of the configuration that the caller has seen. The change is refused with CONFIGURATION_CHANGED if another version is in force."""
     force: _builtins.bool
-    """Also promote a learner that has not caught up, and make a change after which no majority of the voters responds. Without force these
-    are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is refused with
-    NOT_CAUGHT_UP even with force.
+    """Also promote a learner that has not caught up or is not ready, and make a change after which no majority of the voters responds.
+    Without force these are refused with NOT_CAUGHT_UP and WOULD_LOSE_QUORUM. A learner that does not hold the configuration in force is
+    refused with NOT_CAUGHT_UP even with force.
     """
     dry_run: _builtins.bool
     """Only check the change, and return the configuration that it would lead to."""

@@ -566,7 +566,8 @@ class DeclareConsumerRequest(_message.Message):
     for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
     the filter are given up.
 
-    A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes.
+    A shorter delay needs this too. From a worker with a name, it applies once no worker has had a longer one for ten minutes. The return
+    to a delay from before a longer one needs no update, so that the previous release of a service can start, and waits in the same way.
     """
     worker: _builtins.str
     """The name of the worker that declares, as in its pulls."""

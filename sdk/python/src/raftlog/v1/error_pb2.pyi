@@ -64,7 +64,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     INVALID_CHANGE: _ErrorReason.ValueType  # 18
     """The membership change is invalid, or may remove the last copy of the history. Nothing was changed."""
     NOT_CAUGHT_UP: _ErrorReason.ValueType  # 19
-    """The member to promote has not caught up with the log. Nothing was changed."""
+    """The member to promote has not caught up with the log, or is not ready. Nothing was changed."""
     WOULD_LOSE_QUORUM: _ErrorReason.ValueType  # 20
     """No majority of the new voters responds to the leader. Nothing was changed."""
     OUT_OF_RANGE: _ErrorReason.ValueType  # 21
@@ -167,7 +167,7 @@ CONFIGURATION_CHANGED: ErrorReason.ValueType  # 17
 INVALID_CHANGE: ErrorReason.ValueType  # 18
 """The membership change is invalid, or may remove the last copy of the history. Nothing was changed."""
 NOT_CAUGHT_UP: ErrorReason.ValueType  # 19
-"""The member to promote has not caught up with the log. Nothing was changed."""
+"""The member to promote has not caught up with the log, or is not ready. Nothing was changed."""
 WOULD_LOSE_QUORUM: ErrorReason.ValueType  # 20
 """No majority of the new voters responds to the leader. Nothing was changed."""
 OUT_OF_RANGE: ErrorReason.ValueType  # 21

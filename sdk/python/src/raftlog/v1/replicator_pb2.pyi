@@ -287,12 +287,15 @@ class CopiedOperations(_message.Message):
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     SOURCE_COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
+    MORE_FOLLOW_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     last_index: _builtins.int
     source_commit_index: _builtins.int
     """The commit index of the source. The operations obey all erasures up to it."""
     records: _builtins.bytes
     """Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian."""
+    more_follow: _builtins.bool
+    """Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions."""
     def __init__(
         self,
         *,
@@ -300,10 +303,11 @@ class CopiedOperations(_message.Message):
         last_index: _builtins.int = ...,
         source_commit_index: _builtins.int = ...,
         records: _builtins.bytes = ...,
+        more_follow: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "last_index", b"last_index", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1633,6 +1637,7 @@ class Position(_message.Message):
     EXECUTES_ALL_FIELD_NUMBER: _builtins.int
     AWAITS_SNAPSHOT_FIELD_NUMBER: _builtins.int
     HAS_PROMISED_FIELD_NUMBER: _builtins.int
+    DIRECTORY_FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 if no node has ever connected to the replicator."""
     member_id: _builtins.int
@@ -1654,6 +1659,8 @@ class Position(_message.Message):
     """The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it."""
     has_promised: _builtins.bool
     """It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either."""
+    directory_feature_level: _builtins.int
+    """As in ReplicatorStatus."""
     @_builtins.property
     def last(self) -> Global___Place: ...
     @_builtins.property
@@ -1677,10 +1684,11 @@ class Position(_message.Message):
         executes_all: _builtins.bool = ...,
         awaits_snapshot: _builtins.bool = ...,
         has_promised: _builtins.bool = ...,
+        directory_feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "executed", b"executed", "last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "executed", b"executed", "executes_all", b"executes_all", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "has_promised", b"has_promised", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "directory_feature_level", b"directory_feature_level", "executed", b"executed", "executes_all", b"executes_all", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "has_promised", b"has_promised", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader", "retain_all", b"retain_all"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

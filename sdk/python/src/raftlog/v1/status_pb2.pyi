@@ -144,7 +144,7 @@ class _FeatureLevelWaitKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_
     FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR: _FeatureLevelWaitKind.ValueType  # 3
     FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR: _FeatureLevelWaitKind.ValueType  # 4
     FEATURE_LEVEL_WAIT_KIND_DELAY: _FeatureLevelWaitKind.ValueType  # 5
-    """All members support the level, and the upgrade can still be undone."""
+    """All members support the level, and --feature-level-delay has not ended."""
     FEATURE_LEVEL_WAIT_KIND_RAISING: _FeatureLevelWaitKind.ValueType  # 6
     """The leader is about to raise the level."""
     FEATURE_LEVEL_WAIT_KIND_COMMAND: _FeatureLevelWaitKind.ValueType  # 7
@@ -159,7 +159,7 @@ FEATURE_LEVEL_WAIT_KIND_OLD_NODE: FeatureLevelWaitKind.ValueType  # 2
 FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR: FeatureLevelWaitKind.ValueType  # 3
 FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR: FeatureLevelWaitKind.ValueType  # 4
 FEATURE_LEVEL_WAIT_KIND_DELAY: FeatureLevelWaitKind.ValueType  # 5
-"""All members support the level, and the upgrade can still be undone."""
+"""All members support the level, and --feature-level-delay has not ended."""
 FEATURE_LEVEL_WAIT_KIND_RAISING: FeatureLevelWaitKind.ValueType  # 6
 """The leader is about to raise the level."""
 FEATURE_LEVEL_WAIT_KIND_COMMAND: FeatureLevelWaitKind.ValueType  # 7
@@ -709,7 +709,7 @@ class MemberProgress(_message.Message):
     """Milliseconds since the leader sent the last message that the member has answered."""
     in_flight_bytes: _builtins.int
     caught_up: _builtins.bool
-    """The member responds, and holds all entries that are older than the minimum election timeout: it can be promoted."""
+    """The member responds, and holds all entries that are older than the minimum election timeout. A promotion needs that."""
     feature_level_min: _builtins.int
     """The lowest and the highest feature level that the member supports; 0 until it has reported them to this leader."""
     feature_level_max: _builtins.int
@@ -762,6 +762,7 @@ class ReplicatorStatus(_message.Message):
     FIRST_INDEX_FIELD_NUMBER: _builtins.int
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
+    DIRECTORY_FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     connected: _builtins.bool
     name: _builtins.str
     last_index: _builtins.int
@@ -776,6 +777,10 @@ class ReplicatorStatus(_message.Message):
     feature_level_max: _builtins.int
     """The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
     it was of an old version when it last connected.
+    """
+    directory_feature_level: _builtins.int
+    """The feature level that a version had to support to read the replicator's directory, when the replicator last connected. After a
+    restore, it may be above the level of the cluster. 0 if it is unknown.
     """
     @_builtins.property
     def executor(self) -> _executor_pb2.ExecutorStatus:
@@ -799,10 +804,11 @@ class ReplicatorStatus(_message.Message):
         first_index: _builtins.int = ...,
         retain_all: _builtins.bool = ...,
         feature_level_max: _builtins.int = ...,
+        directory_feature_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "executor", b"executor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "client_address", b"client_address", "commit_index", b"commit_index", "connected", b"connected", "executed_index", b"executed_index", "executor", b"executor", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "last_index", b"last_index", "name", b"name", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "client_address", b"client_address", "commit_index", b"commit_index", "connected", b"connected", "directory_feature_level", b"directory_feature_level", "executed_index", b"executed_index", "executor", b"executor", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "last_index", b"last_index", "name", b"name", "retain_all", b"retain_all"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
