@@ -41,7 +41,7 @@ pub const TRANSFER_FAILED: &str = "TRANSFER_FAILED";
 pub const CONFIGURATION_CHANGED: &str = "CONFIGURATION_CHANGED";
 /// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
 pub const INVALID_CHANGE: &str = "INVALID_CHANGE";
-/// The member to promote has not caught up with the log. Nothing was changed.
+/// The member to promote has not caught up with the log, or is not ready. Nothing was changed.
 pub const NOT_CAUGHT_UP: &str = "NOT_CAUGHT_UP";
 /// No majority of the new voters responds to the leader. Nothing was changed.
 pub const WOULD_LOSE_QUORUM: &str = "WOULD_LOSE_QUORUM";

@@ -43,6 +43,17 @@ pub(crate) fn reasons_except(status: &NodeStatus, kinds: &[NotReadyKind]) -> Str
     messages.join("; ")
 }
 
+/// Why this learner should not become a voter now, even if it has the leader's log.
+pub fn promotion_obstacle(status: &NodeStatus) -> Option<String> {
+    let reasons = reasons_except(status, &[]);
+    let hint = if has_reason(status, NotReadyKind::ReplicatorDisconnected) {
+        " (it may be down, or have the data of another cluster: see the node's log)"
+    } else {
+        ""
+    };
+    (!reasons.is_empty()).then(|| format!("node {} is not ready: {reasons}{hint}", status.node))
+}
+
 /// The members in its configuration.
 pub fn configuration(status: &NodeStatus) -> &[Member] {
     status

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use raftlog_health::RaftStatusView;
+use raftlog_health::member::promotion_obstacle;
 use raftlog_proto::v1::{
     ChangeMembershipRequest, Member, MembershipChange, NodeStatus, membership_change::Change,
 };
@@ -127,6 +128,13 @@ impl Membership<'_> {
             .any(|(node, _, status)| node == member.node && status.member_id != member.member_id)
     }
 
+    /// Whether the leader would refuse to promote this learner. No rule waits for it, because a rollout may be what it needs.
+    fn is_unready(&self, learner: &Member) -> bool {
+        self.responding().any(|(_, _, status)| {
+            status.member_id == learner.member_id && promotion_obstacle(status).is_some()
+        })
+    }
+
     fn learners(&self) -> impl Iterator<Item = &Member> {
         let members = self.raft.members().iter();
         members.filter(|member| !member.voter && member.node <= self.replicas)
@@ -198,7 +206,7 @@ impl Membership<'_> {
         let lost: Vec<&Member> = self.raft.voters().filter(|member| self.is_lost(member)).collect();
         let ready: Vec<&Member> = self
             .learners()
-            .filter(|member| self.raft.is_caught_up(member.member_id))
+            .filter(|member| self.raft.is_caught_up(member.member_id) && !self.is_unready(member))
             .collect();
         let replacement = |old: &&Member| ready.iter().find(|new| new.node == old.node).copied();
         if let Some((old, new)) = lost.iter().find_map(|old| Some((*old, replacement(old)?))) {

@@ -380,7 +380,7 @@ async fn parts_of_the_log_are_printed() {
 }
 
 #[test_support::test]
-async fn a_promotion_waits_until_the_learner_has_caught_up() {
+async fn a_promotion_waits_until_the_learner_has_caught_up_and_is_ready() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let learner = cluster.start_new_node().await;
     cluster
@@ -393,8 +393,31 @@ async fn a_promotion_waits_until_the_learner_has_caught_up() {
     let promote: Vec<&str> = promote.iter().map(String::as_str).collect();
     let in_vain = [&promote[..], &["--timeout", "1s"]].concat();
     cluster.raftctl(&in_vain).await.expect(3, &[]);
-    let mut waiting = cluster.start_raftctl("promote", &promote);
+
+    cluster.replicator(learner).kill().await;
     cluster.node(learner).process().signal(Signal::CONT);
+    cluster.wait_until_unready(learner, &["is not connected"]).await;
+    cluster
+        .wait_for(1, "the learner to catch up", |leader| {
+            leader.progress.iter().any(|it| it.caught_up)
+        })
+        .await;
+    let replace = ["member", "replace", "1", &address, "--timeout", "1s"];
+    cluster
+        .raftctl(&replace)
+        .await
+        .expect(1, &["replaces no voter", "is not connected"]);
+    // In a dry run, only the leader checks.
+    let dry_run = [&in_vain[..], &["--dry-run"]].concat();
+    cluster
+        .raftctl(&dry_run)
+        .await
+        .expect(3, &["NOT_CAUGHT_UP", "is not connected"]);
+    let forced = [&dry_run[..], &["--force"]].concat();
+    cluster.raftctl(&forced).await.expect(0, &[]);
+
+    let mut waiting = cluster.start_raftctl("promote", &promote);
+    cluster.replicator(learner).start();
     assert_eq!(waiting.wait().await.code(), Some(0), "{:?}", waiting.stderr());
 }
 

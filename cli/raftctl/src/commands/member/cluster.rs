@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Client, Endpoint};
-use raftlog_proto::v1::{NodeStatus, Role};
+use raftlog_proto::v1::{Member, NodeStatus, Role};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
@@ -80,19 +80,34 @@ async fn find_leader(client: &Client, statuses: &[NodeStatus]) -> Option<NodeSta
     let leader = follower.leader.as_ref()?;
     let is_leader =
         |status: &NodeStatus| status.cluster_id == follower.cluster_id && status.role() == Role::Leader;
-    if let Ok(endpoint) = Endpoint::parse(&leader.client_address)
+    find_status(client, leader.member_id, &leader.client_address, is_leader).await
+}
+
+/// The status of a member, if it can be reached from here or through an endpoint.
+pub(super) async fn member_status(client: &Client, member: &Member) -> Option<NodeStatus> {
+    let is_member = |status: &NodeStatus| status.member_id == member.member_id;
+    find_status(client, member.member_id, &member.client_address, is_member).await
+}
+
+/// Asks at the address of a member, and then through the endpoints. Either may lead to another node.
+async fn find_status(
+    client: &Client,
+    id: u64,
+    address: &str,
+    is_wanted: impl Fn(&NodeStatus) -> bool,
+) -> Option<NodeStatus> {
+    if let Ok(endpoint) = Endpoint::parse(address)
         && let Ok(status) = client.status_of(&endpoint, ANSWER_TIMEOUT).await
-        && is_leader(&status)
+        && is_wanted(&status)
     {
         return Some(status);
     }
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
         let client = client.clone();
-        let id = leader.member_id;
         requests.spawn(async move { client.probe_member(&endpoint, id, ANSWER_TIMEOUT).await });
     }
-    requests.join_all().await.into_iter().flatten().find(is_leader)
+    requests.join_all().await.into_iter().flatten().find(is_wanted)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use raftlog_client::{Client, Endpoint};
+use raftlog_health::member::promotion_obstacle;
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
     output::Output,
     text,
 };
-use cluster::{leader_status, status_of};
+use cluster::{leader_status, member_status, status_of};
 use configuration::{ChangeView, configuration_of};
 use selector::MemberSelector;
 
@@ -50,7 +51,7 @@ pub(crate) enum MemberCommand {
     },
     /// Promote a learner to a voter
     ///
-    /// Waits until the learner has caught up, unless --force is given.
+    /// Waits until the learner has caught up and is ready, unless --force is given.
     Promote {
         /// Node number, or member ID of 16 hex digits
         #[arg(value_name = "MEMBER")]
@@ -68,7 +69,7 @@ pub(crate) enum MemberCommand {
     },
     /// Replace a voter with a new node
     ///
-    /// Adds the new node as a learner, waits until it has caught up, and then exchanges the two in one step.
+    /// Adds the new node as a learner, waits until it has caught up and is ready, and then exchanges the two in one step.
     Replace {
         /// Node number or member ID of the voter to replace
         #[arg(value_name = "MEMBER")]
@@ -99,7 +100,7 @@ pub(crate) struct MemberChange {
     /// Change nothing, and print the members and the quorum before and after the change
     #[arg(long)]
     dry_run: bool,
-    /// Change the membership even if a promoted learner has not caught up, or no majority of the new voters answers
+    /// Change the membership even if a promoted learner has not caught up or is not ready, or no majority of the new voters answers
     #[arg(long)]
     force: bool,
     /// Time limit
@@ -122,9 +123,15 @@ pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), F
             let mut update = MembershipUpdate::begin(common, change).await?;
             let learner = member.find(update.members(), |member| !member.voter)?.clone();
             if !learner.voter && !change.force && !change.dry_run {
-                // If it does not catch up in time, the leader refuses the promotion.
-                if let Some(status) = update.wait_until_caught_up(learner.member_id).await? {
-                    update.status = status;
+                match update.wait_for_learner(&learner).await? {
+                    LearnerState::Ready(leader) => update.status = *leader,
+                    // The leader refuses the promotion.
+                    LearnerState::Behind => {}
+                    LearnerState::NotReady(why) => {
+                        return Err(Failure::refused(format!(
+                            "{why}; it stays a learner: run this command again once it is ready, or add --force"
+                        )));
+                    }
                 }
             }
             update.apply(vec![Change::Promote(learner.member_id)]).await
@@ -167,6 +174,16 @@ fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(
         node.node,
         text::levels(min, max)
     )))
+}
+
+/// Whether a learner can become a voter.
+enum LearnerState {
+    /// It can, according to this status of the leader.
+    Ready(Box<NodeStatus>),
+    /// It lacks entries of the leader's log.
+    Behind,
+    /// It has the log, but is not ready for this reason.
+    NotReady(String),
 }
 
 /// A command that changes the membership.
@@ -324,7 +341,7 @@ impl<'a> MembershipUpdate<'a> {
         }
         let new_id = new.member_id;
         let old_id = old.member_id;
-        let add = Change::AddLearner(new);
+        let add = Change::AddLearner(new.clone());
         let exchange = vec![Change::Promote(new_id), Change::Remove(old_id)];
         // The leader checks all steps before it makes the first. That check is forced, because the new member cannot have caught up yet.
         let all = std::iter::once(add.clone()).chain(exchange.clone()).collect();
@@ -339,38 +356,61 @@ impl<'a> MembershipUpdate<'a> {
         }
         let request = self.request(before.version, vec![add]);
         let added = self.client.change_membership(request).await?;
-        if !self.arguments.force && self.wait_until_caught_up(new_id).await?.is_none() {
-            return Err(Failure::failed(format!(
-                "member {new_id:016x} was added as a learner but did not catch up in time: see `raftctl member list`, then run this \
-                 command again, or undo it with `raftctl member remove {new_id:016x}`"
-            )));
+        if !self.arguments.force {
+            let failed = |why: &str| {
+                Err(Failure::failed(format!(
+                    "member {new_id:016x} was added as a learner but {why}: see `raftctl member list`, then run this command again, or \
+                     undo it with `raftctl member remove {new_id:016x}`"
+                )))
+            };
+            match self.wait_for_learner(&new).await? {
+                LearnerState::Ready(_) => {}
+                LearnerState::Behind => return failed("did not catch up in time"),
+                LearnerState::NotReady(why) => return failed(&format!("replaces no voter, because {why}")),
+            }
         }
         let request = self.request(added.version, exchange);
         let after = self.client.change_membership(request).await?;
         self.print(&before, &after)
     }
 
-    /// Returns the status of the leader once the member has caught up, or `None` at the time limit.
-    async fn wait_until_caught_up(&self, id: u64) -> Result<Option<NodeStatus>, Failure> {
+    /// Waits until the learner has caught up and is ready, or until the time limit.
+    async fn wait_for_learner(&self, learner: &v1::Member) -> Result<LearnerState, Failure> {
+        let id = learner.member_id;
         let report_at = Instant::now() + REPORT_AFTER;
         let mut is_reported = false;
+        let mut state = LearnerState::Behind;
         loop {
             let remaining = self.deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
-                return Ok(None);
+                return Ok(state);
             }
-            let status = leader_status(&self.client, remaining).await?;
-            let progress = status.progress.iter().find(|progress| progress.member_id == id);
-            if progress.is_some_and(|progress| progress.caught_up) {
-                return Ok(Some(status));
-            }
+            state = self.learner_state(learner, remaining).await?;
+            let awaited = match &state {
+                LearnerState::Ready(_) => return Ok(state),
+                LearnerState::Behind => format!("until member {id:016x} has caught up"),
+                LearnerState::NotReady(why) => format!("while {why}"),
+            };
             if !is_reported && Instant::now() >= report_at {
-                let seconds = remaining.as_secs();
-                eprintln!("raftctl: waiting up to {seconds} s until member {id:016x} has caught up");
+                eprintln!("raftctl: waiting up to {} s {awaited}", remaining.as_secs());
                 is_reported = true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// A learner that gives no status here is left to the leader's own check.
+    async fn learner_state(&self, learner: &v1::Member, timeout: Duration) -> Result<LearnerState, Failure> {
+        let leader = leader_status(&self.client, timeout).await?;
+        let has_caught_up = |it: &v1::MemberProgress| it.member_id == learner.member_id && it.caught_up;
+        if !leader.progress.iter().any(has_caught_up) {
+            return Ok(LearnerState::Behind);
+        }
+        let status = member_status(&self.client, learner).await;
+        Ok(match status.as_ref().and_then(promotion_obstacle) {
+            Some(why) => LearnerState::NotReady(text::printable(why.as_bytes())),
+            None => LearnerState::Ready(Box::new(leader)),
+        })
     }
 }
 

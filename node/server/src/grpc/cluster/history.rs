@@ -21,11 +21,11 @@ use crate::grpc::refusal;
 use crate::wire;
 
 /// A member that gives no status within this time is not known to have the history.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// A removal waits this long for a whole copy, because a member that has just copied the history reconnects to its replicator.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// The pause before the members are asked again.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum time for `AcceptHistoryLoss`, and the default if the caller sets no deadline.
 const ACCEPT_MAX: Duration = Duration::from_secs(30);
 

@@ -4,6 +4,7 @@ mod caught_up;
 pub(crate) mod download;
 mod export;
 mod history;
+mod promotion;
 mod status_watch;
 
 use std::sync::Arc;
@@ -92,6 +93,7 @@ impl ClusterService {
             (_, Role::Leader) => {
                 let change = wire::membership_change_from_wire(PLACEHOLDER_ID, request)
                     .map_err(refusal::invalid_change)?;
+                self.check_promotions(&change, timeout).await?;
                 self.check_removals(&change).await?;
                 let changed = self.core.change_membership(change).await;
                 let configuration = changed.map_err(refusal::membership)?;

@@ -1,6 +1,6 @@
 //! Tests the changes of members.
 
-use raftlog_proto::v1::OldVoter;
+use raftlog_proto::v1::{NotReadyKind, NotReadyReason, OldVoter};
 
 use super::*;
 
@@ -33,6 +33,12 @@ fn new_nodes_join_as_learners_and_become_voters_together() {
     world.leader().unwrap().progress[1].caught_up = false;
     assert_eq!(world.next_step(), "waits until node 3 has caught up");
     world.leader().unwrap().progress[1].caught_up = true;
+    let disconnected = NotReadyReason {
+        kind: NotReadyKind::ReplicatorDisconnected.into(),
+        message: "its replicator is not connected".into(),
+    };
+    world.status(3, |status| status.not_ready_reasons = vec![disconnected]);
+    assert!(!world.next_step().contains("promote"), "{}", world.next_step());
     world.set_spec("replicas: 5");
     assert_eq!(
         world.next_step(),
