@@ -45,6 +45,8 @@ pub struct Settings {
     max_attempts: u32,
     pub(crate) attempt_timeout: Option<Duration>,
     pub(crate) delay: Duration,
+    /// The shortest delay that the consumer has had, if it has a longer one now. Clients do not see it.
+    pub(crate) earlier_delay: Option<Duration>,
     /// No declaration changes this, and clients see it in the status.
     pub(crate) is_paused: bool,
     pub(crate) owner: String,
@@ -75,6 +77,7 @@ impl Settings {
             max_attempts: 0,
             attempt_timeout: None,
             delay: Duration::ZERO,
+            earlier_delay: None,
             is_paused: false,
             owner,
         }
@@ -104,6 +107,7 @@ impl Settings {
             max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
             attempt_timeout: attempt_timeout.filter(|timeout| !timeout.is_zero()),
             delay: duration(given.delay_milliseconds).unwrap_or(self.delay),
+            earlier_delay: self.earlier_delay,
             is_paused: self.is_paused,
             owner: given.owner.as_ref().unwrap_or(&self.owner).clone(),
         };
@@ -127,6 +131,24 @@ impl Settings {
             "owner has at most 4 KiB",
         )?;
         Ok(settings)
+    }
+
+    /// Sets the earlier delay after a change of the delay. The absence of a delay is remembered only until the next change.
+    pub(crate) fn remember_delay_of(&mut self, before: &Self) {
+        let shortest = before
+            .earlier_delay
+            .filter(|earlier| !earlier.is_zero())
+            .unwrap_or(before.delay);
+        self.earlier_delay = (shortest < self.delay).then_some(shortest);
+    }
+
+    /// Whether this shorter delay may be that of an earlier release. That a consumer has had no delay does not permit every delay.
+    pub(crate) fn permits_return_to(&self, delay: Duration) -> bool {
+        match self.earlier_delay {
+            Some(Duration::ZERO) => delay.is_zero(),
+            Some(earlier) => earlier <= delay,
+            None => false,
+        }
     }
 
     /// The settings as clients get them.

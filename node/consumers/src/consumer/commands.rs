@@ -52,6 +52,7 @@ impl Consumer {
         if delay != before.delay {
             self.shortening
                 .take_if(|it| delay > before.delay || delay <= it.delay);
+            self.settings.remember_delay_of(&before);
             self.ahead.clear();
             self.tally = None;
         }

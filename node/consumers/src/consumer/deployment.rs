@@ -4,7 +4,8 @@
 //! had them for a while. So an old pod that restarts takes nothing away. Meanwhile, a queue that no present worker has in its filter is
 //! **unserved**: it stays open, but caches nothing, and no pull looks at it.
 //!
-//! A shorter delay waits like a removal, because the old pods must get nothing early.
+//! A shorter delay waits like a removal, because the old pods must get nothing early. A longer delay needs no `update`, so the return
+//! from it needs none either. Otherwise a deployment would lock out the version before it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,18 +77,29 @@ impl Consumer {
         let is_requested = self.shortening.as_ref().is_some_and(|it| it.delay == declared);
         if declared >= current || (request.update && !worker.is_named()) {
             Ok(declared)
-        } else if request.update || is_requested {
+        } else if request.update || is_requested || self.settings.permits_return_to(declared) {
             Ok(current)
         } else {
             Err(Refusal::LongerDelay(request.name.clone()))
         }
     }
 
-    /// Notes the delay of the latest update, after the consumer has taken its settings.
-    pub(crate) fn note_updated_delay(&mut self, worker: WorkerName, delay: Duration) {
-        self.shortening = (delay < self.settings.delay).then_some(Shortening { worker, delay });
-        self.unstored.concerns_workers = true;
-        self.deadline = AT_ONCE;
+    /// Notes the delay of a declaration, after the consumer has taken its settings. Only an update takes back a shorter delay that waits.
+    pub(crate) fn note_delay(
+        &mut self,
+        request: &DeclareConsumerRequest,
+        worker: WorkerName,
+        delay: Duration,
+    ) {
+        let awaited = self
+            .shortening
+            .as_ref()
+            .map_or(self.settings.delay, |it| it.delay);
+        if request.update || delay < awaited {
+            self.shortening = (delay < self.settings.delay).then_some(Shortening { worker, delay });
+            self.unstored.concerns_workers = true;
+            self.deadline = AT_ONCE;
+        }
     }
 
     /// Notes that a worker has declared the consumer, with the filter and the delay that it has given.

@@ -84,7 +84,7 @@ pub(crate) struct Consumer {
     is_review_due: bool,
     /// The latest update, if it lacks entries that the filter still has.
     update: Option<Update>,
-    /// The latest update, if it has a shorter delay than the settings.
+    /// The latest update or rollback, if it has a shorter delay than the settings.
     shortening: Option<Shortening>,
     bars: Bars,
     erasures: Erasures,

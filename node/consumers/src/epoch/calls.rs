@@ -303,8 +303,8 @@ impl Epoch {
             consumer.hold(self.last_command);
         }
         consumer.note_declaration(now, &worker, declared_filter.clone(), declared_delay);
-        if let Some(declared) = declared_delay.filter(|_| request.update) {
-            consumer.note_updated_delay(worker.clone(), declared);
+        if let Some(declared) = declared_delay {
+            consumer.note_delay(request, worker.clone(), declared);
         }
         if let Some(declared) = declared_filter.filter(|_| request.update) {
             consumer.note_update(worker, declared);

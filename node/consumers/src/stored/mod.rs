@@ -3,7 +3,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `s` | the settings, as `raftlog.v1.ConsumerSettings`, without the delay |
+//! | `s` | the settings, as `raftlog.v1.ConsumerSettings`; the field of the delay has the earlier delay, which older versions ignore |
 //! | `p` | `position u64` |
 //! | `q` and the subject of an open queue | a [`Row`] without a wait |
 //! | `w` and the subject of an open queue | a [`Row`] with a [`Wait`] |
@@ -31,7 +31,7 @@ use raftlog_application::table::{CHANGES_BYTES_MAX, Change, GROUPS_MAX, Group, T
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::settings::{Settings, check_name};
+use crate::settings::{Settings, check_name, milliseconds};
 pub use values::{Lease, Row, Shortening, Update, Wait};
 use values::{decode_delay, encode_delay};
 
@@ -66,7 +66,7 @@ pub struct Stored {
     pub leases: BTreeMap<Arc<str>, Lease>,
     /// The latest update, if it lacks entries that the filter still has.
     pub update: Option<Update>,
-    /// The latest update, if it has a shorter delay than the settings.
+    /// The latest update or rollback, if it has a shorter delay than the settings.
     pub shortening: Option<Shortening>,
     /// No row has an error that may quote data of the erasures up to this index.
     pub erasure: OperationIndex,
@@ -144,7 +144,7 @@ impl Stored {
             settings
                 .attempt_timeout_milliseconds
                 .take_if(|timeout| *timeout == 0);
-            settings.delay_milliseconds = None;
+            settings.delay_milliseconds = self.settings.earlier_delay.map(milliseconds);
             values.insert(SETTINGS.into(), Some(settings.encode_to_vec().into()));
         }
         if before.is_none_or(|before| before.position != self.position) {
@@ -258,6 +258,7 @@ fn decode_settings(group: &Group) -> Option<Settings> {
     settings.delay = group
         .get(DELAY)
         .map_or(Some(Duration::ZERO), |value| decode_delay(value))?;
+    settings.earlier_delay = given.delay_milliseconds.map(Duration::from_millis);
     settings.is_paused = group.contains_key(PAUSED);
     Some(settings)
 }

@@ -75,7 +75,7 @@ pub struct Update {
     pub filter: Arc<ConsumerFilter>,
 }
 
-/// The latest declaration with `update`, while the consumer's delay is longer: the worker as a short text, and `delay u64` in milliseconds.
+/// The latest update or rollback, while the consumer's delay is longer: the worker as a short text, and `delay u64` in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortening {
     /// The worker that has declared.

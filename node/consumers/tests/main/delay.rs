@@ -162,3 +162,37 @@ fn a_delay_has_a_limit_and_needs_level_5() {
     assert_eq!(outcome(rig.declare(delayed(400 * 24))), "FEATURE_UNAVAILABLE");
     assert_eq!(outcome(rig.declare(delayed(0))), "OK");
 }
+
+#[test]
+fn earlier_releases_start_after_longer_delays_and_get_their_delay_back() {
+    for worker in ["old", ""] {
+        let mut rig = Rig::with("", delayed(1));
+        for hours in [2, 3] {
+            rig.be("new", &[]).declare(delayed(hours)).unwrap();
+        }
+        rig.fail_over();
+        rig.be(worker, &[]);
+        assert_eq!(outcome(rig.declare(delayed(0))), "CONSUMER_DIFFERS");
+        for hours in [2, 1, 3] {
+            assert_eq!(outcome(rig.declare(delayed(hours))), "OK");
+            rig.wait(Duration::from_secs(1));
+            rig.fail_over();
+        }
+        idle(&mut rig, 20, &[("old", 1), ("new", 3)]);
+        assert_eq!(stored_hours(&rig), 3);
+        idle(&mut rig, 12, &[("old", 1)]);
+        assert_eq!(stored_hours(&rig), 1);
+    }
+}
+
+#[test]
+fn a_first_delay_stays_until_a_rollback_and_permits_no_other() {
+    let mut rig = Rig::with("", delayed(0));
+    rig.declare(delayed(2)).unwrap();
+    assert_eq!(rig.status().requested_delay_milliseconds, None);
+    rig.fail_over();
+    idle(&mut rig, 20, &[("old", 0)]);
+    assert_eq!(stored_hours(&rig), 2);
+    assert_eq!(outcome(rig.declare(delayed(1))), "CONSUMER_DIFFERS");
+    assert_eq!(outcome(rig.declare(delayed(0))), "OK");
+}
