@@ -70,6 +70,7 @@ use crate::replicator::subjects::Subjects;
 use crate::replicator::verdict_file::VerdictFile;
 use crate::telemetry::lines::Stories;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::prefix_warnings::PrefixWarnings;
 use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
 use raftlog_core::{Bounds, HANDOVER_WAIT_MAX, Node, NodeConfig, TransferRefusal};
@@ -551,6 +552,7 @@ fn services(
             metrics.clone(),
         )),
         limits: Limits::new(&metrics),
+        prefix_warnings: PrefixWarnings::default(),
         metrics: metrics.clone(),
         stories,
         executed,

@@ -152,3 +152,10 @@ pub fn attributes_hash(
     };
     hash.max(1)
 }
+
+/// Whether a subject was probably meant as a prefix or a pattern: it ends with a separator, or has a wildcard of another system.
+pub fn resembles_prefix(subject: &str) -> bool {
+    const SEPARATORS: [char; 3] = ['/', '.', ':'];
+    let is_wildcard = |part: &str| part.ends_with('*') || matches!(part, ">" | "#");
+    subject.ends_with(SEPARATORS) || subject.split(SEPARATORS).any(is_wildcard)
+}

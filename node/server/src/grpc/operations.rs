@@ -25,6 +25,7 @@ use crate::lifecycle::Lifecycle;
 use crate::replicator::results::{Outcome, Results};
 use crate::telemetry::lines::{Forward, Stories, Submit};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::prefix_warnings::PrefixWarnings;
 
 /// The implementation of the service Operations. Clones share its state.
 #[derive(Clone)]
@@ -37,6 +38,7 @@ pub(crate) struct OperationsService {
     pub(crate) limits: Limits,
     pub(crate) metrics: Metrics,
     pub(crate) stories: Stories,
+    pub(crate) prefix_warnings: PrefixWarnings,
     pub(crate) executed: watch::Receiver<OperationIndex>,
     pub(crate) results: Results,
     pub(crate) lifecycle: Lifecycle,

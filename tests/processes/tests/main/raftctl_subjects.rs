@@ -23,7 +23,7 @@ async fn object(cluster: &Cluster, line: &str) -> Value {
 
 #[test_support::test]
 async fn raftctl_appends_on_conditions_and_reads_by_subject() {
-    let cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let create = "submit -o raw --subject o/1 --header type=a=b --unchanged-since 0";
     assert_eq!(words(&cluster, &format!("{create} --atomic a b")).await, "1 2");
     let keyed = "submit -o raw --subject o/2 --idempotency-key k";
@@ -96,6 +96,15 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
     let through_node = ["--replicators", &node, "watch", "--subject", "o/2", "-o", "raw"];
     let read = process::run(binaries::path("raftctl"), &through_node, b"").await;
     assert_eq!(read.expect(0, &[]).text(), "c\n");
+
+    let warns =
+        |line: &str| line.contains("condition on") && line.contains("o/") && line.contains("no prefix");
+    let leader = cluster.leader().await;
+    let on_prefix = run(&cluster, "submit --subject o/ --unchanged-since 0 x", "").await;
+    assert!(on_prefix.expect(0, &[]).stderr.iter().any(|line| warns(line)));
+    let log = cluster.node(leader).process();
+    let first = log.wait_for_line_after(0, "the warning", warns).await;
+    assert!(first.contains("\"o/\""), "{first}");
 }
 
 #[test_support::test]

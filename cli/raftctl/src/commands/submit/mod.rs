@@ -93,6 +93,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
             .collect(),
     };
     arguments.append.check(operations.len())?;
+    arguments.append.warn_of_prefix();
     let client = common.client_within(arguments.timeout)?;
     if has_lines {
         piped::run(&client, common.output, arguments.raw, &arguments.append).await

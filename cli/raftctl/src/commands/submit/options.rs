@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
+use raftlog_application::attributes::resembles_prefix;
 use raftlog_client::{Append, NewOperation};
 
-use crate::failure::Failure;
+use crate::{failure::Failure, text};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct AppendArgs {
@@ -57,6 +58,20 @@ impl AppendArgs {
             return Err(Failure::usage("a --header is given twice: give each name once"));
         }
         Ok(())
+    }
+
+    /// Warns of a condition that seems to be meant for a prefix.
+    pub(super) fn warn_of_prefix(&self) {
+        if let Some(subject) = &self.subject
+            && self.unchanged_since.is_some()
+            && resembles_prefix(subject)
+        {
+            eprintln!(
+                "raftctl: the condition on {} guards only that exact subject, and no prefix or pattern: let all writers that may conflict \
+                 append to one subject",
+                text::printable(subject.as_bytes())
+            );
+        }
     }
 
     pub(super) fn headers(&self) -> BTreeMap<String, String> {

@@ -85,7 +85,10 @@ impl Call for v1::AppendRequest {
         let mut proposals = Proposals::with_capacity(outcomes.len());
         for (submission, outcome) in self.submissions.into_iter().zip(&mut outcomes) {
             match sender.checked(submission) {
-                Ok(proposal) => proposals.push(proposal),
+                Ok(proposal) => {
+                    service.prefix_warnings.check(&proposal.conditions);
+                    proposals.push(proposal);
+                }
                 Err(status) => fail(outcome, &status),
             }
         }
