@@ -3,9 +3,11 @@ package raftlog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"raftlog.io/sdk/go/raftlogv1"
@@ -32,9 +34,10 @@ type reader struct {
 	// These describe the time since the last progress.
 	tries        attempts
 	failingSince time.Time
-	// dropped is the refusal of the member with the longest history, and askedForDropped the number of attempts since the first.
-	dropped         *failure
-	askedForDropped int
+	// dropped is the refusal of the member with the longest history.
+	dropped *failure
+	// candidates are the addresses that may still have what another member has dropped.
+	candidates []string
 }
 
 func (c *Client) batches(ctx context.Context, selection Selection, isWatch bool) iter.Seq2[Batch, error] {
@@ -58,7 +61,7 @@ func (r *reader) progressed() {
 	}
 	r.failingSince = time.Time{}
 	r.dropped = nil
-	r.askedForDropped = 0
+	r.candidates = r.client.readers.addresses
 }
 
 // run makes attempts at one member after another, until one returns nil or no member can help.
@@ -76,7 +79,7 @@ func (r *reader) run(ctx context.Context, attempt func(ctx context.Context, addr
 			return nil
 		}
 		if ended := c.ended(ctx); ended != nil {
-			return r.tries.error(ended)
+			return r.explainTimeout(r.tries.error(ended))
 		}
 		c.readers.failed(address)
 		if r.failingSince.IsZero() {
@@ -86,9 +89,25 @@ func (r *reader) run(ctx context.Context, attempt func(ctx context.Context, addr
 		err := r.tries.retry(limited, c, r.judge(f))
 		cancel()
 		if err != nil {
-			return err
+			return r.explainTimeout(err)
 		}
 	}
+}
+
+// explainTimeout reports dropped operations instead of a timeout, if the wait was for members that may still have them.
+func (r *reader) explainTimeout(err *Error) *Error {
+	if r.dropped == nil || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	r.tries.last = r.dropped
+	dropped := r.tries.error(nil)
+	dropped.message = fmt.Sprintf("cannot %s: %s did not answer and may still hold the operations, so try again when all members are back; "+
+		"the others have dropped those before index %d", r.tries.action, strings.Join(r.candidates, ", "), r.dropped.number("first_index"))
+	return dropped
+}
+
+func (r *reader) ruleOut(address string) {
+	r.candidates = slices.DeleteFunc(slices.Clone(r.candidates), func(candidate string) bool { return candidate == address })
 }
 
 // judge decides whether another member can help.
@@ -100,16 +119,17 @@ func (r *reader) judge(f *failure) *failure {
 			r.dropped = f
 		}
 		f.class = unreached
+		r.ruleOut(f.address)
+	case f.class == unusable:
+		r.ruleOut(f.address)
 	case f.reason == ReasonOutOfRange, f.reason == ReasonOtherPast, f.reason == ReasonWrongCluster, f.reason == ReasonInvalidRequest:
 		f.class = refused
 	case f.class == forgotten:
 		f.class = temporary
 	}
-	if r.dropped != nil && f.class != refused {
-		if r.askedForDropped++; r.askedForDropped >= r.tries.addresses {
-			r.dropped.class = refused
-			return r.dropped
-		}
+	if r.dropped != nil && len(r.candidates) == 0 {
+		r.dropped.class = refused
+		return r.dropped
 	}
 	return f
 }

@@ -59,7 +59,7 @@ func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage,
 		WithOperations: query.WithOperations,
 	}
 	// A reader knows how to find a member that keeps enough.
-	r := reader{client: c, tries: attempts{action: action, addresses: len(c.readers.addresses)}}
+	r := reader{client: c, tries: attempts{action: action, addresses: len(c.readers.addresses)}, candidates: c.readers.addresses}
 	var response *raftlogv1.ListSubjectsResponse
 	if err := r.run(ctx, func(ctx context.Context, address string) *failure {
 		l, f := c.connections.link(ctx, address, forStream)

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Endpoint, Options};
-use raftlog_health::{Observation, member};
+use raftlog_health::{Observation, Silence, member};
 use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus};
 use tokio::task::JoinSet;
 
@@ -81,7 +81,7 @@ async fn search(common: &Common, limit: Duration, accept: Accept) -> Result<Repl
             .min(ANSWER_TIMEOUT_MAX)
             .min(limit);
         let nodes = cluster_status::fetch(&client, patience, common.origin).await;
-        let named = named(&nodes);
+        let mut named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
         if let Some(view) = clusters.find(|view| view.cluster_id != 0) {
             let serving = Some(serving_nodes(&nodes))
@@ -90,9 +90,17 @@ async fn search(common: &Common, limit: Duration, accept: Accept) -> Result<Repl
             let cluster = serving.as_ref().map(|_| view.cluster_id);
             if !named.endpoints.is_empty() && !answering(common, &named.endpoints, cluster).await?.is_empty()
             {
+                if serving.is_some() {
+                    named.endpoints.extend(nodes.iter().filter_map(restarting_member));
+                }
                 return Ok(named);
             }
-            if let Some(serving) = serving {
+            if let Some(mut serving) = serving {
+                // From here, the addresses that members advertise may never answer.
+                let given = nodes
+                    .iter()
+                    .filter(|node| !node.is_found && node.status.is_none());
+                serving.extend(given.filter_map(restarting_member));
                 return Ok(serving.into());
             }
             // Nodes of earlier versions do not report their replicators. Or the host names are unknown here, as those of containers and pods, and their ports are
@@ -122,6 +130,20 @@ async fn search(common: &Common, limit: Duration, accept: Accept) -> Result<Repl
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// The node of a member that cannot name its replicator now. It may come back with operations that the others have dropped.
+fn restarting_member(node: &Observation) -> Option<Endpoint> {
+    let may_return = match &node.status {
+        Some(view) => {
+            view.cluster_id != 0 && !member::is_removed(view) && member::replicator_address(view).is_empty()
+        }
+        None => {
+            node.unreachable_node.is_some()
+                && !matches!(node.silence(), Some(Silence::OtherNode | Silence::Pod))
+        }
+    };
+    Endpoint::parse(&node.endpoint).ok().filter(|_| may_return)
 }
 
 /// The replicators that the nodes report, without repetition.
@@ -193,5 +215,8 @@ mod tests {
         let found = named(&nodes);
         assert_eq!(found.endpoints, [Endpoint::parse("r1:6001").unwrap()]);
         assert_eq!(found.missing.len(), 2, "{found:?}");
+        nodes[3].unreachable_node = Some(4);
+        let awaited = nodes.map(|node| restarting_member(&node).is_some());
+        assert_eq!(awaited, [false, false, true, true]);
     }
 }

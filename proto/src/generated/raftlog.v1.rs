@@ -6058,7 +6058,7 @@ pub struct ReadOwnHistoryRequest {
 pub struct DeliverHistoryRequest {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// A member that does not answer counts as one that keeps nothing.
+    /// A member that has not answered for some seconds counts as one that keeps nothing.
     #[prost(message, optional, tag = "2")]
     pub answer: ::core::option::Option<HistoryAnswer>,
 }

@@ -788,7 +788,7 @@ func (x *ReadOwnHistoryRequest) GetQuestion() *HistoryQuestion {
 type DeliverHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// A member that does not answer counts as one that keeps nothing.
+	// A member that has not answered for some seconds counts as one that keeps nothing.
 	Answer        *HistoryAnswer `protobuf:"bytes,2,opt,name=answer,proto3" json:"answer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

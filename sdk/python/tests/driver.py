@@ -97,7 +97,8 @@ async def watch(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json
         async with client.watch(**selection(call), timeout=timeout) as operations:
             return {"operations": [view(await anext(operations)) for _ in range(call.get("count", 0))]}
 
-    return await asyncio.wait_for(collect(), timeout)
+    # An error of the watch itself has to come first.
+    return await asyncio.wait_for(collect(), timeout + 1)
 
 
 async def batches(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:

@@ -198,10 +198,15 @@ export class Cluster {
       attempts.isUncertain ||= failure.isUncertain;
       if (signal?.aborted) break;
       delay = attempts.delayAfter(request.action, address, failure);
+      // For a consumer, the leader has already asked all members.
+      if (failure.reason === "OUT_OF_RANGE" && request.path.startsWith("/v1/consumers")) {
+        throw new RaftlogError(`cannot ${request.action}: ${failure.message}`, failure.reason, failure.details);
+      }
     }
     // A caller that repeats the call at once must not spin.
     await sleep(deadline - now() || 0, signal);
     if (signal?.aborted) throw new RaftlogError(`cannot ${request.action}: the call was aborted`, "ABORTED", {}, { cause: signal.reason });
+    attempts.checkHolders(request.action, 0);
     const { message, details, cause } = attempts.best ?? {};
     const last = message ? `; last ${message}` : "";
     throw new RaftlogError(`cannot ${request.action} in time${last}; see \`raftctl explain\``, "TIMED_OUT", details, { cause });
@@ -216,8 +221,8 @@ export class Attempts {
   isUncertain = false;
   #count = 0;
   #delay = FIRST_DELAY;
-  /** A node lacks operations, and how many more are asked for them. */
-  #lacking: { failure: Failure; left: number } | undefined;
+  /** The refusal of the node with the longest history, when the first came, and the nodes that may still hold the operations. */
+  #lacking: { failure: Failure; since: number; candidates: Set<string> } | undefined;
 
   constructor(
     protected readonly cluster: Cluster,
@@ -246,14 +251,29 @@ export class Attempts {
     return request;
   }
 
+  #ruleOut(address: string, failure: Failure): void {
+    this.#lacking ??= { failure, since: now(), candidates: new Set(this.cluster.addresses) };
+    this.#lacking.candidates.delete(address);
+    if (Number(failure.details.first_index) < Number(this.#lacking.failure.details.first_index)) this.#lacking.failure = failure;
+  }
+
+  /** Throws if nodes have dropped the operations, and the others have not answered for `wait` milliseconds. */
+  checkHolders(action: string, wait: number): void {
+    if (!this.#lacking || now() < this.#lacking.since + wait) return;
+    const { reason, details } = this.#lacking.failure;
+    const silent = `${[...this.#lacking.candidates].join(", ")} did not answer and may still hold the operations`;
+    const dropped = `the others have dropped those before index ${String(details.first_index)}`;
+    throw new RaftlogError(`cannot ${action}: ${silent}, so try again when all members are back; ${dropped}`, reason, details);
+  }
+
   /** Returns the milliseconds until the next attempt, or throws if there is none. */
   delayAfter(action: string, address: string, failure: Failure): number {
     const nodes = this.cluster.addresses.length;
     if (failure.reason || !this.best?.reason) this.best = failure;
     if (failure.retryAfter > 0) this.heldUntil.set(address, now() + failure.retryAfter);
     const lacks = failure.reason === "OUT_OF_RANGE" && failure.details.status === 410;
-    if (lacks) this.#lacking ??= { failure, left: nodes };
-    const final = failure.isFinal && !lacks ? failure : this.#lacking && --this.#lacking.left === 0 && this.#lacking.failure;
+    if (lacks) this.#ruleOut(address, failure);
+    const final = failure.isFinal && !lacks ? failure : this.#lacking?.candidates.size === 0 && this.#lacking.failure;
     if (final) throw new RaftlogError(`cannot ${action}: ${final.message}`, final.reason, final.details);
     this.cluster.leave(address);
     if (++this.#count % nodes !== 0) return this.heldFor();

@@ -214,6 +214,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
     // The first failure after progress is no outage yet.
     const isOutage = attempts.best !== undefined;
     const delay = attempts.delayAfter("follow", address, failure);
+    attempts.checkHolders("follow", cluster.timeout);
     if (isOutage && now() >= warnAt) {
       warnAt = now() + SILENCE_MAX;
       cluster.logger.warn(`follow tries again: ${failure.message}`);

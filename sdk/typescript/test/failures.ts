@@ -146,3 +146,17 @@ await test("a binary megabyte is encoded and decoded faster than a callback can 
   assert.deepEqual(roundTrip(), data);
   assert.ok(leastCpuTime(roundTrip) < leastCpuTime(() => Array.from(data, (byte) => String.fromCharCode(byte))));
 });
+
+await test("dropped operations end a read at once if all nodes say so, and else at its timeout", async (t) => {
+  const node = (status: number, body: object): Promise<string> =>
+    listen(t, createServer((_, response) => void response.writeHead(status).end(JSON.stringify({ status, ...body }))));
+  const dropping = await Promise.all([9, 5].map((first) => node(410, { reason: "OUT_OF_RANGE", first_index: first, detail: `from ${first}` })));
+  const silent = await node(502, {});
+  for (const [client, message] of [
+    [new Client(dropping), /from 5/],
+    [new Client([...dropping, silent], { timeout: 1_000, logger: { warn: () => undefined } }), new RegExp(`: http://${silent} did not answer.*index 5`)],
+  ] as const) {
+    await assert.rejects(client.read({}), { reason: "OUT_OF_RANGE", message });
+    await assert.rejects(client.follow({})[Symbol.asyncIterator]().next(), { reason: "OUT_OF_RANGE", message });
+  }
+});

@@ -142,7 +142,11 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
       const odd = { call: name, subjects: ["odd/1"], count: 5 };
       nodes.begin([{ status: 410, reason: "OUT_OF_RANGE" }], undefined, TEN);
       assert.deepEqual(indexes(await call(odd)), [1, 3, 5, 7, 9]);
-      for (const [reason, status] of Object.entries({ OUT_OF_RANGE: 410, OTHER_PAST: 410, FORBIDDEN: 403, UNAUTHENTICATED: 401 })) {
+      const dropped: Trick = { status: 410, reason: "OUT_OF_RANGE" };
+      const restarting: Trick = { status: 502 };
+      nodes.begin([dropped, restarting, dropped, restarting], undefined, TEN);
+      assert.deepEqual(indexes(await call(odd)), [1, 3, 5, 7, 9]);
+      for (const [reason, status] of Object.entries({ OTHER_PAST: 410, FORBIDDEN: 403, UNAUTHENTICATED: 401 })) {
         nodes.begin([{ status, reason, after: 1 }], { status, reason }, TEN);
         has(await call(odd), { error: reason });
       }

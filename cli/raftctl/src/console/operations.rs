@@ -46,13 +46,15 @@ pub(super) struct Replicator {
 impl Operations {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
-            log: common.log_of(
-                common.endpoints.to_vec(),
-                Options {
-                    timeout: SEARCH_TIMEOUT,
-                    ..Options::default()
-                },
-            )?,
+            log: common
+                .log_of(
+                    common.endpoints.to_vec(),
+                    Options {
+                        timeout: SEARCH_TIMEOUT,
+                        ..Options::default()
+                    },
+                )?
+                .waiting_for_holders(Duration::ZERO),
             latest: Mutex::default(),
             given: common.replicators.as_ref().map(|given| given.to_vec()),
         })

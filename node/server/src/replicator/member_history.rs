@@ -1,6 +1,8 @@
 //! Connects the replicators of the members, which cannot reach each other. The leader's replicator asks when it lacks operations that a
 //! consumer needs. Its node calls the other members, and each of them calls its own replicator.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,7 +19,7 @@ use raftlog_raft::membership::Member;
 use raftlog_storage::quarantine;
 use replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -29,10 +31,14 @@ use crate::replicator::history::Connected;
 
 /// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has given up count here too.
 const REQUESTS_MAX: usize = 32;
-/// A member that takes longer to answer counts as keeping no operations. Otherwise a silent member would forever delay the verdict that
-/// operations are gone.
+/// A member that takes longer to answer is silent.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// The outcome that is assumed for a member without an answer.
+/// For this long, a silent member may be restarting, so no operation counts as gone. It is below the default timeouts of clients, which
+/// have to get their verdict although a member is down.
+const RESTART_MAX: Duration = Duration::from_secs(10);
+/// A member that was not asked for this long may have been back meanwhile.
+const SILENCE_FORGOTTEN_AFTER: Duration = Duration::from_mins(1);
+/// The outcome that is assumed for a member that stays silent.
 const KEEPS_NOTHING: Outcome = Outcome::FirstIndex(0);
 
 pub(crate) struct MemberHistory {
@@ -44,6 +50,41 @@ pub(crate) struct MemberHistory {
     requests: Arc<Semaphore>,
     /// The member that last had the operations. It is asked first, and alone.
     source: Mutex<Option<MemberId>>,
+    silent: Mutex<SilentMembers>,
+}
+
+/// For each member that does not answer, the times of its first and its latest failure.
+#[derive(Default)]
+struct SilentMembers(BTreeMap<MemberId, Range<Instant>>);
+
+/// The silence of a member, compared with [`RESTART_MAX`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MemberSilence {
+    MayBeRestarting,
+    /// This is the first failure after that time.
+    JustOverdue,
+    Overdue,
+}
+
+impl SilentMembers {
+    fn answered(&mut self, member: MemberId) {
+        self.0.remove(&member);
+    }
+
+    fn failed(&mut self, now: Instant, member: MemberId) -> MemberSilence {
+        self.0
+            .retain(|_, silence| now < silence.end + SILENCE_FORGOTTEN_AFTER);
+        let silence = self.0.entry(member).or_insert(now..now);
+        let previous = std::mem::replace(&mut silence.end, now);
+        let due = silence.start + RESTART_MAX;
+        if now < due {
+            MemberSilence::MayBeRestarting
+        } else if previous < due {
+            MemberSilence::JustOverdue
+        } else {
+            MemberSilence::Overdue
+        }
+    }
 }
 
 impl MemberHistory {
@@ -62,6 +103,7 @@ impl MemberHistory {
             replicator,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             source: Mutex::default(),
+            silent: Mutex::default(),
         })
     }
 
@@ -226,11 +268,25 @@ impl MemberHistory {
         };
         let mut client = RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         if let Ok(Ok(answer)) = timeout(ANSWER_MAX, client.read_history(request)).await {
+            self.silent().answered(member.id);
             return answer.into_inner().outcome;
         }
         // Another node may answer at its old address, and only a new connection resolves the name again.
         self.connections.forget(member.id);
-        Some(KEEPS_NOTHING)
+        let silence = self.silent().failed(Instant::now(), member.id);
+        if silence == MemberSilence::JustOverdue {
+            tracing::warn!(
+                peer = member.node,
+                "Node {} does not answer about its history, so operations that only it has count as dropped: start it and its replicator \
+                 before you create or reset a consumer that needs them",
+                member.node
+            );
+        }
+        (silence != MemberSilence::MayBeRestarting).then_some(KEEPS_NOTHING)
+    }
+
+    fn silent(&self) -> MutexGuard<'_, SilentMembers> {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn source(&self) -> MutexGuard<'_, Option<MemberId>> {
@@ -243,8 +299,8 @@ fn unavailable() -> Status {
     error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
 }
 
-/// Combines the outcomes of two members. `None` stands for a member that is too busy to tell. Operations count as gone only if no member
-/// has them, and none is too busy.
+/// Combines the outcomes of two members. `None` stands for a member that is too busy to tell, or may be restarting. Operations count as
+/// gone only if no member has them, and all can tell.
 fn better(one: Option<Outcome>, other: Option<Outcome>) -> Option<Outcome> {
     match (one, other) {
         (Some(Outcome::Part(part)), _) | (_, Some(Outcome::Part(part))) => Some(Outcome::Part(part)),
@@ -275,5 +331,24 @@ mod tests {
             assert_eq!(better(one.clone(), other.clone()), expected);
             assert_eq!(better(other, one), expected);
         }
+    }
+
+    #[test]
+    fn silent_member_gets_time_to_restart() {
+        let member = MemberId::new(2).unwrap();
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut silent = SilentMembers::default();
+        for (seconds, expected) in [
+            (0, MemberSilence::MayBeRestarting),
+            (9, MemberSilence::MayBeRestarting),
+            (10, MemberSilence::JustOverdue),
+            (60, MemberSilence::Overdue),
+            (200, MemberSilence::MayBeRestarting),
+        ] {
+            assert_eq!(silent.failed(at(seconds), member), expected, "{seconds}");
+        }
+        silent.answered(member);
+        assert_eq!(silent.failed(at(211), member), MemberSilence::MayBeRestarting);
     }
 }

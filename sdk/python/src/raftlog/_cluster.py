@@ -82,6 +82,11 @@ class Cluster:
         return self._leader or self._addresses[self._cursor]
 
     @property
+    def addresses(self) -> Sequence[str]:
+        """The addresses that the client was given."""
+        return self._addresses
+
+    @property
     def count(self) -> int:
         return len(self._addresses) + (self._leader is not None)
 

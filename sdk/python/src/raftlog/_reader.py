@@ -193,7 +193,7 @@ class Reader:
     async def _search(self, cluster: Cluster) -> None:
         search = None
         while not self._received and not self._has_progress and not self._has_ended:
-            search = search or Search(cluster.count, self.timeout)
+            search = search or Search(cluster, self.timeout)
             began = monotonic()
             try:
                 await self._step(cluster, search.deadline)
@@ -207,7 +207,7 @@ class Reader:
                 # Time in which a watch has waited for operations does not count.
                 idle_min = min(IDLE_MIN, self.timeout / IDLE_TIMEOUT_DIVISOR)
                 if self._follows and waited >= idle_min and failure.kind is not Kind.UNSENT:
-                    search = Search(cluster.count, self.timeout)
+                    search = Search(cluster, self.timeout)
                 await sleep(cluster.loop, search.delay_after(failure) if search else 0)
 
     async def _step(self, cluster: Cluster, deadline: float) -> None:
@@ -342,10 +342,11 @@ def _too_old(address: str) -> Failure:
 class Search:
     """The failures since the last progress."""
 
-    def __init__(self, addresses: int, timeout: float) -> None:
+    def __init__(self, cluster: Cluster, timeout: float) -> None:
         self.deadline = monotonic() + timeout
-        self._attempts = Attempts(addresses)
-        self._unasked = addresses
+        self._attempts = Attempts(cluster.count)
+        # These may still hold what another member has dropped.
+        self._candidates = set(cluster.addresses)
         self._held_from = 0
         self._telling: Failure | None = None
 
@@ -355,18 +356,13 @@ class Search:
         if reason in ("OTHER_PAST", "WRONG_CLUSTER"):
             raise OtherPastError(f"cannot continue: {failure}", reason) from None
         held_from = number(failure.metadata, "first_index") if reason == "OUT_OF_RANGE" else 0
-        if held_from or self._held_from:
-            # Other members may hold more.
-            self._held_from = min(index for index in (held_from, self._held_from) if index)
-            self._unasked -= 1
-            if self._unasked <= 0:
-                raise NoLongerHeldError(
-                    f"cannot read: the operations before index {self._held_from} were dropped; start there, and run "
-                    "the cluster with --retain-all to keep everything",
-                    "OUT_OF_RANGE",
-                    {"first_index": str(self._held_from)},
-                ) from None
-            return 0
+        if held_from or failure.kind is Kind.NOT_A_NODE:
+            self._candidates.discard(failure.address)
+        if held_from:
+            self._held_from = min(held_from, self._held_from or held_from)
+            failure = dataclasses.replace(failure, kind=Kind.UNSENT)
+        if self._held_from and not self._candidates:
+            raise self._no_longer_held() from None
         if failure.kind is Kind.UNKNOWN and reason not in ("INVALID_REQUEST", "OUT_OF_RANGE"):
             failure = dataclasses.replace(failure, kind=Kind.RETRY)
         delay = self._attempts.delay_after(failure)
@@ -375,7 +371,22 @@ class Search:
         if reason or self._telling is None or not self._telling.reason:
             self._telling = failure
         if monotonic() + delay >= self.deadline:
+            if self._held_from:
+                raise self._no_longer_held() from None
             raise TimedOutError(
                 f"cannot read in time; last {self._telling}; see `raftctl explain`", TIMED_OUT
             ) from None
         return delay
+
+    def _no_longer_held(self) -> NoLongerHeldError:
+        if self._candidates:
+            why = (
+                f"{', '.join(sorted(self._candidates))} did not answer and may still hold the operations, so try again "
+                f"when all members are back; the others have dropped those before index {self._held_from}"
+            )
+        else:
+            why = (
+                f"the operations before index {self._held_from} were dropped; start there, and run the cluster with "
+                "--retain-all to keep everything"
+            )
+        return NoLongerHeldError(f"cannot read: {why}", "OUT_OF_RANGE", {"first_index": str(self._held_from)})

@@ -27,7 +27,7 @@ def prepare(
 
 
 async def page(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -> SubjectPage:
-    search = Search(cluster.count, timeout)
+    search = Search(cluster, timeout)
     while True:
         try:
             connection = await cluster.connect(search.deadline - monotonic())

@@ -75,6 +75,7 @@ mod endpoint;
 mod erasures;
 mod error;
 mod execution;
+mod holder_search;
 mod in_flight;
 mod liveness;
 mod operation_log;

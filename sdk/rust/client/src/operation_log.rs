@@ -25,6 +25,7 @@ use crate::{
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
+    holder_search::HolderSearch,
     options::Options,
     resume_token,
     retry::{Attempts, CallKind, Failure, Step, Verdict},
@@ -54,6 +55,8 @@ const IDLE_TIMEOUT_DIVISOR: u32 = 2;
 pub struct OperationLog {
     shared: Arc<Shared>,
     is_archiver: bool,
+    /// See [`OperationLog::waiting_for_holders`].
+    holder_wait: Duration,
 }
 
 #[derive(Debug)]
@@ -112,6 +115,7 @@ impl OperationLog {
                 channels,
             }),
             is_archiver: false,
+            holder_wait: Duration::MAX,
         }
     }
 
@@ -125,6 +129,13 @@ impl OperationLog {
         }
     }
 
+    /// Shortens the wait for replicators that do not answer, when the others have dropped the next operation. Each is still asked once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_holders(self, holder_wait: Duration) -> Self {
+        Self { holder_wait, ..self }
+    }
+
     /// Watches the committed operations, starting at `from_index` (0 means 1), and continues with operations as they are committed.
     ///
     /// With `until_current` the watch ends after the operations that are committed at the time of the call. This is linearizable
@@ -134,7 +145,8 @@ impl OperationLog {
     /// watch continues there.
     ///
     /// Replicators drop old operations. If none of them still holds the next operation, the watch ends with
-    /// [`Error::NoLongerHeld`], which contains the first index that is available.
+    /// [`Error::NoLongerHeld`], which contains the first index that is available. Until the timeout, it waits for replicators that do
+    /// not answer.
     pub fn watch(&self, from_index: u64, until_current: bool, allow_stale: bool) -> Watch {
         let selection = Selection::new().from_index(from_index).allow_stale(allow_stale);
         self.watch_selected(selection, until_current)
@@ -272,7 +284,6 @@ impl OperationLog {
         let attempts = Attempts::new(shared.options.backoff, endpoints, CallKind::READ);
         let source = None;
         let failing_since = None;
-        let not_held = None;
         let resume_token = selection.resume_token.take();
         if resume_token.is_some() {
             selection.since_micros = 0;
@@ -281,6 +292,7 @@ impl OperationLog {
             shared,
             mode,
             is_archiver: self.is_archiver,
+            holder_wait: self.holder_wait,
             next_index: resume_token.is_none().then_some(selection.from_index.max(1)),
             resume_token,
             selection,
@@ -289,7 +301,7 @@ impl OperationLog {
             identity: Identity::default(),
             attempts,
             failing_since,
-            not_held,
+            holders: HolderSearch::default(),
             explained: None,
             ended: false,
         }
@@ -430,6 +442,8 @@ pub struct Watch {
     selection: Selection,
     searched_through: Option<u64>,
     is_archiver: bool,
+    /// See [`OperationLog::waiting_for_holders`].
+    holder_wait: Duration,
     /// `None` after a resume, until the first operation arrives.
     next_index: Option<u64>,
     /// From the last message, if it contained a token.
@@ -442,18 +456,8 @@ pub struct Watch {
     failing_since: Option<Instant>,
     /// The latest replicator that explained a failure since the last progress, with its explanation. It says more than a timeout.
     explained: Option<(Endpoint, String)>,
-    /// Set after a replicator answered that it no longer holds the next operation.
-    not_held: Option<NotHeld>,
+    holders: HolderSearch,
     ended: bool,
-}
-
-/// The search for a replicator that still holds the next operation.
-#[derive(Clone, Copy, Debug)]
-struct NotHeld {
-    /// The lowest index that any replicator holds.
-    first_index: u64,
-    /// Number of failed attempts since the search began, for any reason.
-    attempts: usize,
 }
 
 /// An open stream.
@@ -702,7 +706,7 @@ impl Watch {
 
     fn progressed(&mut self) {
         self.failing_since = None;
-        self.not_held = None;
+        self.holders = HolderSearch::default();
         self.explained = None;
         self.attempts.progressed();
     }
@@ -894,7 +898,12 @@ impl Watch {
     async fn failed(&mut self, target: &Endpoint, status: &Status, failure: Failure) -> Result<(), Error> {
         self.shared.channels.forget(target);
         self.shared.targets().failed(target);
-        self.failing_since.get_or_insert_with(Instant::now);
+        let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        let held_from = first_index_of(status);
+        self.holders.failed(target, held_from);
+        if failure == Failure::Answered(Class::NotANode) {
+            self.holders.rule_out(target);
+        }
         let message = describe(status);
         let next = self.next_description();
         let is_silent = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
@@ -925,26 +934,18 @@ impl Watch {
         if reason == reason::INVALID_REQUEST {
             return fail("correct the request");
         }
-        let held_from = first_index_of(status);
         if reason == reason::OUT_OF_RANGE && held_from.is_none() {
             return fail("request a committed operation");
         }
-        if let Some(first_index) = held_from.or(self.not_held.map(|not_held| not_held.first_index)) {
-            let earlier = self.not_held.unwrap_or(NotHeld {
-                first_index,
-                attempts: 0,
-            });
-            let first_index = earlier.first_index.min(first_index);
-            let attempts = earlier.attempts + 1;
-            if attempts >= self.shared.targets().count() {
-                return Err(no_longer_held(&next, first_index, &self.selection));
-            }
-            self.not_held = Some(NotHeld {
-                first_index,
-                attempts,
-            });
+        let step = self.attempts.failed(failure, self.remaining(), rand::random());
+        let endpoints = self.shared.targets().endpoints().to_vec();
+        let is_search_over = matches!(step, Step::Stop(_))
+            || self.holders.candidates(&endpoints).is_empty()
+            || (failing_for >= self.holder_wait && self.holders.has_asked_all(&endpoints));
+        if is_search_over && let Some(dropped) = self.holders.error(&endpoints, &next, &self.selection) {
+            return Err(dropped);
         }
-        match self.attempts.failed(failure, self.remaining(), rand::random()) {
+        match step {
             Step::Retry(delay) => {
                 tokio::time::sleep(delay).await;
                 Ok(())
@@ -955,21 +956,6 @@ impl Watch {
             Step::Stop(_) => fail("check --replicators, and that a replicator is ready"),
         }
     }
-}
-
-fn no_longer_held(next: &str, first_index: u64, selection: &Selection) -> Error {
-    if selection.has_filter() {
-        let message = format!(
-            "cannot read the whole history of these subjects: the replicators have dropped the operations before index {first_index}; \
-             start there to read the rest (--from {first_index}), and run the cluster with --retain-all to keep everything"
-        );
-        return Error::NoLongerHeld { first_index, message };
-    }
-    let message = format!(
-        "cannot read {next}: no replicator that answers still holds it, as their --retain flags limit what they keep; start at index \
-         {first_index} (--from {first_index})"
-    );
-    Error::NoLongerHeld { first_index, message }
 }
 
 /// The index after a batch that starts at `expected` and has no gaps. The error is the first unexpected index.

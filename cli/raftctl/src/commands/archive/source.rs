@@ -28,7 +28,9 @@ async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> 
     Ok(Replicators {
         log: common
             .log_of(found.endpoints.clone(), Options::default())?
-            .for_archiver(),
+            .for_archiver()
+            // The archiver has its own wait before it writes a gap.
+            .waiting_for_holders(Duration::ZERO),
         endpoints: found.endpoints,
         unknown: found.missing,
     })

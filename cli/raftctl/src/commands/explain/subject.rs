@@ -113,7 +113,9 @@ async fn operations(common: &Common, subject: &str, timeout: Duration) -> Result
         timeout,
         ..Options::default()
     };
-    let log = common.log_of(replicators::find_any(common, timeout).await?, options)?;
+    let log = common
+        .log_of(replicators::find_any(common, timeout).await?, options)?
+        .waiting_for_holders(Duration::ZERO);
     let read = |from| {
         let selection = Selection::new().subject(subject).from_index(from).last(1);
         log.read_selected(selection).collect()

@@ -318,6 +318,9 @@ enum Start {
     Held(u64),
 }
 
+/// A watch of whatever is kept waits for silent replicators only for this part of its timeout, so that it stays usable during an outage.
+const HOLDER_WAIT_DIVISOR: u32 = 3;
+
 /// Starts a watch and waits for its first batch.
 async fn begin(
     log: &OperationLog,
@@ -334,6 +337,12 @@ async fn begin(
         Start::Exactly(from) | Start::Held(from) => from,
     };
     let to = arguments.to.unwrap_or(u64::MAX);
+    let holder_wait = if is_exact {
+        arguments.timeout
+    } else {
+        arguments.timeout / HOLDER_WAIT_DIVISOR
+    };
+    let log = log.clone().waiting_for_holders(holder_wait);
     loop {
         let mut watch = log.watch_selected(arguments.selection().from_index(from), !arguments.follow);
         match watch.next_or_progress().await {
@@ -342,7 +351,7 @@ async fn begin(
             {
                 eprintln!(
                     "raftctl: starting at index {first_index}, as the replicators have dropped earlier operations; their --retain flags \
-                     say how many they keep"
+                     say how many they keep, and one that does not answer may keep more"
                 );
                 from = first_index;
             }

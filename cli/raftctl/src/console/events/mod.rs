@@ -47,7 +47,9 @@ impl Reader {
         let given = common.replicators.as_ref().map(|given| given.to_vec());
         let endpoints = given.unwrap_or_else(|| common.endpoints.to_vec());
         Ok(Self {
-            log: common.log_of(endpoints, options)?,
+            log: common
+                .log_of(endpoints, options)?
+                .waiting_for_holders(Duration::ZERO),
             client: common.client_within(TIMEOUT)?,
         })
     }

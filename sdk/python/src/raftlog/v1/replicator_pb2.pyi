@@ -346,7 +346,7 @@ class DeliverHistoryRequest(_message.Message):
     id: _builtins.int
     @_builtins.property
     def answer(self) -> Global___HistoryAnswer:
-        """A member that does not answer counts as one that keeps nothing."""
+        """A member that has not answered for some seconds counts as one that keeps nothing."""
 
     def __init__(
         self,

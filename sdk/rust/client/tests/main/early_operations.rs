@@ -179,7 +179,12 @@ async fn operations_dropped_by_a_replicator_are_read_from_another() {
 
 #[tokio::test]
 async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
-    let log = replicators(&[9, 3, 5]).await;
+    let mut endpoints = Vec::new();
+    for first in [9, 3, 5] {
+        let tokens = Tokens::Ignored;
+        endpoints.push(serve(Replicator { first, tokens }).await);
+    }
+    let log = OperationLog::new(endpoints, Options::default()).unwrap();
     for from in [0, 1, 2] {
         let (indexes, error) = watch(&log, from).await;
         assert_eq!(indexes, [] as [u64; 0]);
@@ -272,14 +277,15 @@ async fn watch_ends_if_the_history_differs() {
         first: 9,
         tokens: Tokens::Supported,
     };
-    let (_, error) = read_all(start(&[compacted], Duration::from_secs(30)).await.resume(
+    let (_, error) = read_all(start(&[compacted], Duration::from_secs(1)).await.resume(
         "5".to_owned(),
         true,
         true,
     ))
     .await;
     assert!(
-        matches!(error, Some(Error::NoLongerHeld { first_index: 9, .. })),
+        matches!(&error, Some(Error::NoLongerHeld { first_index: 9, message })
+            if message.contains("did not answer") && !message.contains("--from")),
         "{error:?}"
     );
 }

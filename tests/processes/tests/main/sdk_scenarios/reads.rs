@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::server::Break;
-use super::{Stage, assert_has};
+use super::{SHORT, Stage, assert_has};
 
 pub(super) async fn play(stage: &Stage) {
     broken_streams(stage).await;
@@ -92,8 +92,21 @@ async fn final_failures(stage: &Stage) {
         );
         assert_eq!(indexes(&stage.call(filtered.clone()).await), [1, 3, 5, 7, 9]);
 
+        let restarting = fails(Code::Unavailable, reason::NO_REPLICATOR);
+        let breaks = [&dropped, &restarting, &dropped, &restarting].map(Break::clone);
+        begin(stage, "the node with the operations restarts", &breaks, None);
+        assert_eq!(indexes(&stage.call(filtered.clone()).await), [1, 3, 5, 7, 9]);
+
+        begin(
+            stage,
+            "only the address that never answers may have them",
+            &[],
+            Some(dropped.clone()),
+        );
+        let impatient = stage.driver.call(filtered.clone(), SHORT).await;
+        assert_has(&impatient, &json!({"error": reason::OUT_OF_RANGE}));
+
         for (always, reason) in [
-            (dropped.clone(), reason::OUT_OF_RANGE),
             (
                 fails(Code::FailedPrecondition, reason::OTHER_PAST),
                 reason::OTHER_PAST,
