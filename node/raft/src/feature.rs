@@ -46,7 +46,7 @@ impl FeatureLevel {
     /// history, so its owner chooses the time.
     pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::FINE_OWNERS;
+    pub const LATEST: Self = Self(NonZeroU8::MIN.saturating_add(5));
     /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is that
     /// the replicated state counts its entries.
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
@@ -241,8 +241,8 @@ mod tests {
             .to_string();
         assert_eq!(
             error,
-            "the cluster is at feature level 6, which cannot be lowered, and this version supports levels 1 to 5: run a version that \
-             supports level 6"
+            "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version that \
+             supports level 7"
         );
     }
 

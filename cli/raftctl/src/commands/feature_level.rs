@@ -39,8 +39,8 @@ pub(crate) struct FeatureLevelArgs {
 enum FeatureLevelCommand {
     /// Raise the level now, without waiting for --feature-level-delay
     ///
-    /// A cluster with --retain-all goes beyond level 4 only by this command, because its history then moves to the replicators'
-    /// directories. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
+    /// A cluster with --retain-all goes beyond level 4 only by this command, because it may hold the only copy of its
+    /// history. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
     Raise {
         /// Change nothing, and print the levels and what a raise changes for the history
         #[arg(long)]

@@ -36,7 +36,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
     }
     let notices: Vec<String> = cluster.notices.iter().map(ToString::to_string).collect();
     let line = format!(
-        "Leader Node {leader} raises the cluster's feature level from 1 to 6, as every member supports it"
+        "Leader Node {leader} raises the cluster's feature level from 1 to 7, as every member supports it"
     );
     assert_eq!(notices.iter().filter(|notice| **notice == line).count(), 1);
     for n in 1..=3 {

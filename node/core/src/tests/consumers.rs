@@ -351,6 +351,6 @@ fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
     assert_told(&pod.told_with_times(), &[Begin(1)]);
     pod.node.handle(Input::RaiseFeatureLevel);
     pod.node.run(Duration::ZERO);
-    assert_eq!(pod.status().feature_level, Some(FeatureLevel::STORED_LEASES));
+    assert_eq!(pod.status().feature_level, Some(FeatureLevel::LATEST));
     assert!(matches!(pod.told_with_times()[..], [LogTime(_)]));
 }

@@ -11,8 +11,8 @@ use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
 use crate::{FromReplicator, Input, NodeConfig, Position, ReplicatorEvent};
 
-const REFUSAL: &str = "the cluster is at feature level 6, which cannot be lowered, and this version supports levels 1 to 5: run a version \
-                       that supports level 6";
+const REFUSAL: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
+                       that supports level 7";
 
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
     let config = NodeConfig {
@@ -45,7 +45,7 @@ fn later_version_raises_the_feature_level_permanently() {
     assert_eq!(level(&earlier), Some(FeatureLevel::FIRST));
     let later = start(&earlier.disk, Supports::REHEARSAL).unwrap();
     assert_eq!(level(&later), Some(FeatureLevel::REHEARSED));
-    let line = "Leader Node 1 raises the cluster's feature level from 1 to 6, as every member supports it";
+    let line = "Leader Node 1 raises the cluster's feature level from 1 to 7, as every member supports it";
     assert!(
         later.notices.iter().any(|notice| notice == line),
         "{:?}",
@@ -69,7 +69,7 @@ fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let refused = start(&node.disk, Supports::new(min, max).unwrap());
     let refused = refused.err().unwrap().to_string();
     assert!(
-        refused.contains("first run a version that supports both 1 and 6 on all nodes"),
+        refused.contains("first run a version that supports both 1 and 7 on all nodes"),
         "{refused}"
     );
 }

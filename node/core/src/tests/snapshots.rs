@@ -248,7 +248,7 @@ fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::REHEARSED));
     let refused = pod.restart_with(Supports::default()).err().unwrap().to_string();
     assert!(
-        refused.contains("the cluster is at feature level 6") && !refused.contains("corrupt"),
+        refused.contains("the cluster is at feature level 7") && !refused.contains("corrupt"),
         "{refused}"
     );
 }

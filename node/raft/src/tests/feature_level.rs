@@ -91,8 +91,8 @@ fn member_without_the_level_neither_appends_nor_votes() {
     let behind = &cluster.members[&3];
     assert!(behind.log().last().index < raised_at && behind.feature_level() == FIRST);
     assert_eq!(behind.unsupported_feature_level(), Some(REHEARSED));
-    let line = "Node 3 cannot follow any more: the cluster is at feature level 6, which cannot be lowered, and this version supports \
-        level 1: run a version that supports level 6";
+    let line = "Node 3 cannot follow any more: the cluster is at feature level 7, which cannot be lowered, and this version supports \
+        level 1: run a version that supports level 7";
     assert_eq!(
         cluster.unsupported_level_notices(),
         [line],

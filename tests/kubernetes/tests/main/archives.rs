@@ -109,7 +109,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     assert_eq!(copy.text("/status/clusterId").unwrap(), id);
     until_verified(&copy);
     assert_eq!(copy.until("HistoryIncomplete", false).reason, "Complete");
-    copy.until_status("featureLevel", 5);
+    copy.until_status("featureLevel", 6);
     let history = eventually("the restored operations", || {
         copy.raftctl(1, &["watch", "--from", "1"])
     });

@@ -27,7 +27,7 @@ pub(crate) fn a_history_larger_than_its_volumes_survives_replacements_recoveries
     let installed = Installation::new("chunks", images);
     let cluster = RaftCluster::create(&installed, "demo", &spec());
     cluster.until_ready(REPLICAS);
-    cluster.until_status("featureLevel", 5);
+    cluster.until_status("featureLevel", 6);
     let mut history = History::fill(&cluster);
     for node in 1..=REPLICAS {
         let moved = "ls /data/node/history-start /data/node/log-start /data/replicator/chunk-*";

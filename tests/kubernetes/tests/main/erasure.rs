@@ -37,7 +37,7 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
     let (_server, endpoint) = start_store(&installed, store.path());
     let cluster = RaftCluster::create(&installed, "events", &spec(&installed, &endpoint));
     cluster.until_ready(REPLICAS);
-    cluster.until_status("featureLevel", 5);
+    cluster.until_status("featureLevel", 6);
     let before = Before::fill(&cluster);
     until_archived(&cluster, before.last_index);
     assert!(!search(store.path()).is_empty(), "the archive lacks the secret");

@@ -320,7 +320,7 @@ pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images
     spec["raft"]["snapshot"]["everyOperations"] = json!(100);
     let cluster = RaftCluster::create(&installed, "demo", &spec);
     cluster.until_ready(3);
-    cluster.until_status("featureLevel", 5);
+    cluster.until_status("featureLevel", 6);
     let toolbox = Toolbox::new(&installed, None);
     // The Service's port for submissions serves reads as well.
     let service = |arguments: &[&str]| {

@@ -47,12 +47,12 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
     until_delayed(&cluster);
 
     eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
-    cluster.until_status("featureLevel", 5);
-    cluster.until_event("FeatureLevelRaised", "from 1 to 5");
+    cluster.until_status("featureLevel", 6);
+    cluster.until_event("FeatureLevelRaised", "from 1 to 6");
     let pods = cluster.pod_uids();
     cluster.patch(&json!({"image": released}));
     let refused = cluster.until_degraded("ImageTooOld");
-    assert!(refused.message.contains("feature level 5"), "{refused:?}");
+    assert!(refused.message.contains("feature level 6"), "{refused:?}");
     cluster.until("Progressing", false);
     assert_eq!(cluster.text("/status/images/node").as_ref(), Ok(&images.node));
     change("corrected the spec after the raise", &latest, "Require");
@@ -81,7 +81,7 @@ pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &
     cluster.until_ready(REPLICAS);
     until_delayed(&cluster);
     eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
-    cluster.until_status("featureLevel", 5);
+    cluster.until_status("featureLevel", 6);
     let gap = writer.longest_gap_ms(began);
     let count = writer.check(&[], REPLICAS).len();
     report(&format!(
@@ -141,7 +141,7 @@ fn upgrade_event_store(installed: &Installation, images: &Images, reason: &str) 
     cluster.until_reason("FeatureLevelPending", true, reason);
     cluster.until("Degraded", false);
     eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
-    cluster.until_status("featureLevel", 5);
+    cluster.until_status("featureLevel", 6);
     let gap = writer.longest_gap_ms(began);
     let count = writer.check(&[], REPLICAS).len();
     report(&format!(

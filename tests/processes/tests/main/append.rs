@@ -172,13 +172,13 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
             status.attributes_from,
             status.attributes_hash
         ),
-        (5, 1, log[5].attributes_hash)
+        (6, 1, log[5].attributes_hash)
     );
     assert!(
         status
             .progress
             .iter()
-            .all(|it| it.replicator_feature_level == 5 && it.clock_offset_micros.is_some()),
+            .all(|it| it.replicator_feature_level == 6 && it.clock_offset_micros.is_some()),
         "{status:?}"
     );
     for (name, range) in [

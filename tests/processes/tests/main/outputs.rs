@@ -57,7 +57,7 @@ impl Members {
         members.run("seats").await;
         for node in 1..=nodes {
             members
-                .expect_metrics(node, &["raftlog_node_feature_level 5"])
+                .expect_metrics(node, &["raftlog_node_feature_level 6"])
                 .await;
         }
         members

@@ -86,10 +86,10 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
     let explained = object(&cluster, "explain 1").await;
     assert_eq!(explained["operation"]["time"], first["time"]);
     assert_eq!(object(&cluster, "verify").await["equal"], true);
-    assert_eq!(words(&cluster, "feature-level -o raw").await, "5");
+    assert_eq!(words(&cluster, "feature-level -o raw").await, "6");
     run(&cluster, "feature-level raise", "")
         .await
-        .expect(0, &["already 5"]);
+        .expect(0, &["already 6"]);
 
     // The address of a node stands for that of its replicator.
     let node = cluster.address(1).to_string();

@@ -148,7 +148,7 @@ async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     let raised = cluster.raftctl(&["feature-level", "raise"]).await;
     assert_eq!(
         raised.expect(0, &changes).text(),
-        "Raised the feature level from 4 to 5\n"
+        "Raised the feature level from 4 to 6\n"
     );
 
     let leader = cluster.leader().await;
@@ -162,7 +162,7 @@ async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     assert_eq!(cluster.node(leader).process().wait().await.code(), Some(1));
     let said = cluster.node(leader).process().stderr().join("\n");
     assert!(
-        said.contains("feature level 5") && !said.contains("corrupt"),
+        said.contains("feature level 6") && !said.contains("corrupt"),
         "{said}"
     );
     cluster.node(leader).install("raft-node");
@@ -209,7 +209,7 @@ async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
         .await
         .expect(0, &[]);
 
-    for (target, level) in [("1", 4), ("2", 5)] {
+    for (target, level) in [("1", 4), ("2", 6)] {
         cluster.kill_all().await;
         cluster.node(1).delete_directory();
         cluster.replicator(1).delete_directory();
@@ -290,7 +290,7 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
 
     has_no_consumers(&cluster, second, "raises the level in").await;
     let raised = raise(&cluster, second).await.unwrap();
-    assert_eq!((raised.previous_level, raised.level), (3, 5));
+    assert_eq!((raised.previous_level, raised.level), (3, 6));
     let consumer = Consumer::at(&cluster, first, "all")
         .create(json!({"start": "first"}))
         .await;
@@ -398,7 +398,7 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
     install(&mut cluster, &load, leader, new).await;
     is_unavailable(&cluster, &[leader], "raises the level in 59").await;
     let raised = raise(&cluster, leader).await.unwrap();
-    assert_eq!((raised.previous_level, raised.level), (1, 5));
+    assert_eq!((raised.previous_level, raised.level), (1, 6));
 
     let pair = submission(&[("s", "put a 1"), ("t", "put b 2")], &[("s", 0)]);
     assert_eq!(
@@ -452,7 +452,7 @@ async fn is_not_fed(cluster: &mut Cluster, node: u32, released: &Path) {
     cluster.replicator(node).install_from(released);
     cluster.start_all();
     cluster
-        .wait_until_unready(node, &["feature level 5", "upgrade the replicator"])
+        .wait_until_unready(node, &["feature level 6", "upgrade the replicator"])
         .await;
     let status = api::call(
         api::operation_log(cluster.replicator_address(node))

@@ -26,16 +26,16 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
         load.wait_for_acknowledgements(100).await;
         assert_eq!(
             levels(&cluster).await,
-            [5, 5, 5],
+            [6, 6, 6],
             "node {last} does not support more"
         );
     }
     install(&mut cluster, last, LATER).await;
     for node in 1..=3 {
-        cluster.wait_for_level(node, 6).await;
+        cluster.wait_for_level(node, 7).await;
     }
     load.wait_for_acknowledgements(100).await;
-    let line = "raises the cluster's feature level from 5 to 6, as every member supports it";
+    let line = "raises the cluster's feature level from 6 to 7, as every member supports it";
     let mut told = 0;
     for node in cluster.numbers() {
         let outputs = cluster.node(node).outputs().concat();
@@ -44,12 +44,12 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     assert_eq!(told, 1, "raised once");
     let status = cluster.raftctl(&["status"]).await.expect(0, &[]).text();
     assert!(
-        status.contains("SUPPORTS") && status.contains(" 1-6 "),
+        status.contains("SUPPORTS") && status.contains(" 1-7 "),
         "{status}"
     );
     let listed = cluster.raftctl(&["member", "list"]).await.expect(0, &[]).text();
     assert_eq!(
-        listed.lines().filter(|line| line.ends_with("1-6")).count(),
+        listed.lines().filter(|line| line.ends_with("1-7")).count(),
         3,
         "{listed}"
     );
@@ -61,7 +61,7 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     cluster.start_all();
     cluster.wait_until_nodes_are_ready(&[1, 2, 3]).await;
     for node in 1..=3 {
-        cluster.wait_for_level(node, 6).await;
+        cluster.wait_for_level(node, 7).await;
     }
     let logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
@@ -79,8 +79,8 @@ async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     assert_eq!(
         said,
         format!(
-            "raft-node: cannot use data directory {directory}: the cluster is at feature level 6, which cannot be lowered, and this \
-             version supports levels 1 to 5: run a version that supports level 6"
+            "raft-node: cannot use data directory {directory}: the cluster is at feature level 7, which cannot be lowered, and this \
+             version supports levels 1 to 6: run a version that supports level 7"
         )
     );
     cluster.node(node).install(LATER);
@@ -95,7 +95,7 @@ async fn refuses_to_be_added(cluster: &mut Cluster) {
         .await;
     let address = format!("127.0.0.1:{}", cluster.port(fourth));
     let refused = cluster.raftctl(&["member", "add", &address]).await;
-    refused.expect(3, &["node 4 at", "and the cluster is at 6"]);
+    refused.expect(3, &["node 4 at", "and the cluster is at 7"]);
     cluster.node(fourth).kill().await;
     cluster.replicator(fourth).kill().await;
     cluster.node(fourth).install(LATER);

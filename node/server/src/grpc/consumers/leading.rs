@@ -108,7 +108,9 @@ impl ConsumerRouter {
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
                 let outside = outside.to_bytes().unwrap_or_default();
                 guard.outside_prefixes(identity(origin), String::from_utf8_lossy(&outside).lines())
-            } else if lacks_level && self.node.core.published().feature_level >= Some(FeatureLevel::LATEST) {
+            } else if lacks_level
+                && self.node.core.published().feature_level >= Some(FeatureLevel::STORED_LEASES)
+            {
                 // The call has overtaken the message about the level, which travels on another connection.
                 errors::no_leader(
                     "the leader's replicator does not know the new feature level yet: try again",

@@ -44,7 +44,7 @@ async fn largest_submission_is_stored_leased_archived_and_restored() {
     restore(&mut cluster, "1024").await;
     cluster.wait_until_ready().await;
     assert_eq!(http.get("/v1/operations").await.lines(), original);
-    cluster.wait_for_level(1, 5).await;
+    cluster.wait_for_level(1, 6).await;
 }
 
 /// Only the submission with many headers is refused, also if it shares its request with another.
