@@ -26,6 +26,7 @@ step_more_images() {
   build_released_images 5b0c534 released node replicator
   build_released_images 93444da second operator node replicator
   build_released_images 5ddadeb2 third operator node replicator
+  build_released_images 18241df4 fourth operator node replicator
   build_released_images "$last_release" previous operator node replicator
 }
 

@@ -12,7 +12,7 @@ releases=$PWD/$shared/released
 if [ ! -d "$releases" ]; then releases=$cache/released; fi
 export RAFT_TEST_RELEASED=$releases
 # shellcheck disable=SC2034
-last_release=18241df4
+last_release=30e0d606
 
 fail() { # MESSAGE
   echo ".ci/run: $1" >&2

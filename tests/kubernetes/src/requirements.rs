@@ -32,6 +32,8 @@ pub struct Images {
     pub second: Option<Release>,
     /// The images of the third release, 0.2.0, if any.
     pub third: Option<Release>,
+    /// The images of the fourth release, 0.3.0, if any.
+    pub fourth: Option<Release>,
     /// The images of the previous release, if any.
     pub previous: Option<Release>,
     /// The image with the key-value store, if any.
@@ -94,6 +96,7 @@ impl Images {
             replicator_released: given("replicator-released"),
             second: release("second"),
             third: release("third"),
+            fourth: release("fourth"),
             previous: release("previous"),
             key_value: given("key-value"),
             ledger: given("ledger"),

@@ -22,6 +22,8 @@ pub enum Version {
     V0_2,
     /// Version 0.3.0, which has feature level 4.
     V0_3,
+    /// Version 0.4.0, which has feature level 5.
+    V0_4,
 }
 
 impl Version {
@@ -30,6 +32,7 @@ impl Version {
             Self::V0_1 => "93444da",
             Self::V0_2 => "5ddadeb2",
             Self::V0_3 => "18241df4",
+            Self::V0_4 => "30e0d606",
         }
     }
 }

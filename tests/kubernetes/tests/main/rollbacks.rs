@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::rewinds::OldArchive;
 
 /// Version 0.3.0.
-const PREVIOUS: &str = "18241df4";
+const FOURTH: &str = "18241df4";
 /// Version 0.2.0. Its chart lacks `prefixRules`, `erase`, and the CRD of RaftConsumers.
 const THIRD: &str = "5ddadeb2";
 /// Its CRD also lacks `retention.all` and `signingSecretName`.
@@ -95,9 +95,9 @@ fn until_delivered(team: &Team, data: &str) {
 }
 
 /// Each revision of the release runs its own operator, and keeps the CRDs as the chart does by default.
-pub(crate) fn the_chart_goes_back_to_the_last_two_releases_and_returns(images: &Images) {
+pub(crate) fn the_chart_goes_back_to_two_earlier_releases_and_returns(images: &Images) {
     let third = requirements::release("third", images.third.as_ref());
-    let previous = requirements::release("previous", images.previous.as_ref());
+    let fourth = requirements::release("fourth", images.fourth.as_ref());
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
     let installed = Installation::of_commit("return", images, THIRD, &["crds.keep=true", &third.values()]);
@@ -108,9 +108,9 @@ pub(crate) fn the_chart_goes_back_to_the_last_two_releases_and_returns(images: &
         installed.namespace(),
         team.namespace()
     );
-    installed.set_commit(PREVIOUS, &[&values, &previous.values()]);
+    installed.set_commit(FOURTH, &[&values, &fourth.values()]);
     installed.set(&[&values]);
-    let [of_third, of_previous, of_current] = ["1", "2", "3"];
+    let [of_third, of_fourth, of_current] = ["1", "2", "3"];
     until_operator(&installed, &images.operator);
 
     let archive = OldArchive::create(&installed);
@@ -134,7 +134,7 @@ pub(crate) fn the_chart_goes_back_to_the_last_two_releases_and_returns(images: &
     };
     let before = state();
 
-    for (revision, operator) in [(of_previous, &previous.operator), (of_current, &images.operator)] {
+    for (revision, operator) in [(of_fourth, &fourth.operator), (of_current, &images.operator)] {
         rollback(&installed, revision).unwrap();
         until_operator(&installed, operator);
         // A write makes any pruning permanent, and only this operator can report on the new generation.

@@ -10,10 +10,11 @@ use kubernetes_tests::writer::Writer;
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
-/// The commits of the second, the third and the previous release.
+/// The commits of the releases after the first.
 const SECOND: &str = "93444da";
 const THIRD: &str = "5ddadeb2";
-const PREVIOUS: &str = "18241df4";
+const FOURTH: &str = "18241df4";
+const PREVIOUS: &str = "30e0d606";
 
 /// The spec requires TLS from the beginning, which the images do not know. There is no way back after the feature level is raised.
 pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
@@ -92,6 +93,15 @@ pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &
 pub(crate) fn the_third_release_is_upgraded_under_load_operator_first(images: &Images) {
     let release = requirements::release("third", images.third.as_ref());
     upgrade_event_store(&install("third", images, THIRD, release), images, "Delay");
+}
+
+pub(crate) fn the_fourth_release_is_upgraded_under_load_operator_first(images: &Images) {
+    let release = requirements::release("fourth", images.fourth.as_ref());
+    upgrade_event_store(
+        &install("fourth", images, FOURTH, release),
+        images,
+        "AwaitsCommand",
+    );
 }
 
 pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &Images) {

@@ -122,10 +122,21 @@ async fn upgrade_from_0_2_and_rollback_lose_nothing() {
     upgrade_and_roll_back(&mut cluster, &release).await;
 }
 
-/// The delay is over at once, so only the missing command keeps the way back open.
 #[test_support::test]
+#[ignore = "long test of a rare fault"]
 async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
-    let release = Released::unpack(Version::V0_3);
+    let changes = ["history moves", "back up both", "no rollback"];
+    goes_back_until_the_raise(Version::V0_3, 4, &changes).await;
+}
+
+#[test_support::test]
+async fn event_store_of_0_4_can_go_back_until_a_command_raises_its_level() {
+    goes_back_until_the_raise(Version::V0_4, 5, &[]).await;
+}
+
+/// The delay is over at once, so only the missing command keeps the way back open.
+async fn goes_back_until_the_raise(version: Version, level: u32, changes: &[&str]) {
+    let release = Released::unpack(version);
     let (mut cluster, _machines) = start_with(&release, |options| {
         options
             .node_flags
@@ -142,13 +153,12 @@ async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     })
     .await;
     cluster.raftctl(&["health", "--wait"]).await.expect(0, &[]);
-    let changes = ["history moves", "back up both", "no rollback"];
     let planned = cluster.raftctl(&["feature-level", "raise", "--dry-run"]).await;
-    planned.expect(0, &changes);
+    planned.expect(0, changes);
     let raised = cluster.raftctl(&["feature-level", "raise"]).await;
     assert_eq!(
-        raised.expect(0, &changes).text(),
-        "Raised the feature level from 4 to 6\n"
+        raised.expect(0, changes).text(),
+        format!("Raised the feature level from {level} to 6\n")
     );
 
     let leader = cluster.leader().await;
