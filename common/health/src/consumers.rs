@@ -114,7 +114,7 @@ impl ObservedConsumer {
     /// The reason why it is stalled, by its name in the API.
     pub fn stall(&self) -> Option<&'static str> {
         match self.status().stalled() {
-            ConsumerStall::Unspecified => None,
+            ConsumerStall::Unspecified => self.status().chunk_damaged.then_some("CHUNK_DAMAGED"),
             ConsumerStall::OutOfRange => Some("OUT_OF_RANGE"),
             ConsumerStall::TooManyQueues => Some("TOO_MANY_QUEUES"),
         }

@@ -85,7 +85,7 @@ pub struct ConsumerFigures {
     pub failing: u32,
     /// Queues that wait for `retry` or `drop`.
     pub parked: u32,
-    /// `OUT_OF_RANGE` or `TOO_MANY_QUEUES`.
+    /// `OUT_OF_RANGE`, `CHUNK_DAMAGED` or `TOO_MANY_QUEUES`.
     pub stalled: Option<String>,
     /// Operations that wait for the delay; `None` until they are counted, and if the leader is too old to have delays.
     pub scheduled: Option<u64>,

@@ -3,6 +3,8 @@
 use raftlog_proto::v1::{HistoryState, HistoryStatus, KeptHistory, NodeStatus};
 use serde::Serialize;
 
+use crate::words;
+
 /// From this feature level on, history moves to the replicators.
 pub const CHUNKS_LEVEL: u32 = 5;
 
@@ -58,6 +60,11 @@ pub fn is_damaged(status: &NodeStatus) -> bool {
     kept(status).is_some_and(|kept| kept.damaged_first > 0)
 }
 
+/// The name of the file of the chunk with these operations.
+pub fn chunk_file(first: u64, last: u64) -> String {
+    format!("chunk-{first:016x}-{last:016x}")
+}
+
 /// The first operation in the node's own log.
 pub fn node_first_index(status: &NodeStatus) -> u64 {
     status
@@ -80,6 +87,7 @@ pub struct Report {
     chunk_bytes: Option<u64>,
     log_bytes: Option<u64>,
     unverified_bytes: Option<u64>,
+    scrub_time: Option<String>,
     damaged_first: Option<u64>,
     damaged_last: Option<u64>,
     copied_through: Option<u64>,
@@ -111,6 +119,7 @@ impl From<HistoryStatus> for Report {
             chunk_bytes: kept.map(|kept| kept.chunk_bytes),
             log_bytes: kept.map(|kept| kept.log_bytes),
             unverified_bytes: kept.map(|kept| kept.unverified_bytes),
+            scrub_time: kept.and_then(|kept| words::moment(kept.scrub_time_micros)),
             damaged_first: damaged.map(|kept| kept.damaged_first),
             damaged_last: damaged.map(|kept| kept.damaged_last),
             copied_through: is_copying.then_some(history.copied_through),

@@ -1,5 +1,7 @@
 //! Names of nodes, numbers and times in sentences.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 pub(crate) const MICROS_PER_MILLI: u64 = 1_000;
 const MILLIS_PER_SECOND: u64 = 1_000;
 
@@ -53,13 +55,20 @@ pub fn time(milliseconds: u64) -> String {
     count(seconds / length, unit)
 }
 
+/// A Unix time in microseconds as RFC 3339. It is `None` for 0, and after the year 9999, which that format cannot show.
+pub fn moment(micros: u64) -> Option<String> {
+    const YEAR_10000_MICROS: u64 = 253_402_300_800_000_000;
+    let format = || humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_micros(micros)).to_string();
+    (1..YEAR_10000_MICROS).contains(&micros).then(format)
+}
+
 /// A number with its noun, such as `1 operation` or `2 operations`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// A size in its largest unit of which it has at least ten, rounded down.
-pub(crate) fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     let units = [
         (1 << 40, "TiB"),
         (1 << 30, "GiB"),

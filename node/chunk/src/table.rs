@@ -48,6 +48,8 @@ pub struct Head {
     pub last: OperationPosition,
     /// The length of the whole chunk.
     pub bytes: usize,
+    /// The CRC of the head. It depends on every byte of the chunk, through the CRCs of pages and blocks.
+    pub crc: u32,
     pages: Vec<Page>,
 }
 
@@ -72,6 +74,7 @@ impl Head {
             before: OperationPosition::decode(&mut from)?,
             last: OperationPosition::decode(&mut from)?,
             bytes: get_length(&mut from)?,
+            crc: 0,
             pages: Vec::new(),
         };
         let blocks = usize::from(from.try_get_u16_le()?);
@@ -90,7 +93,8 @@ impl Head {
             head.pages.push(page);
         }
         let fields = 0..bytes.len() - from.len();
-        check_part(part(bytes, fields.clone())?, fields, from.try_get_u32_le()?)?;
+        head.crc = from.try_get_u32_le()?;
+        check_part(part(bytes, fields.clone())?, fields, head.crc)?;
         Ok(head)
     }
 

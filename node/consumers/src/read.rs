@@ -96,6 +96,8 @@ pub enum Found {
         /// The oldest operation that a member has.
         first: OperationIndex,
     },
+    /// The read needs a damaged chunk. It is repeated like one that has failed, because the file may be put back.
+    Damaged,
     /// The read has failed for now.
     Failed,
 }

@@ -40,6 +40,10 @@ pub struct LogConfig {
     pub segment_bytes: Option<u64>,
     /// A chunk ends once it has this many operations. Only tests set a limit, to get many chunks from a short log.
     pub chunk_operations: NonZeroU64,
+    /// The pause between the end of a scrub and the next.
+    pub scrub_interval: Duration,
+    /// An audit of erasures collects no more once it has this many subjects, prefixes and indexes in memory.
+    pub audit_selectors_max: usize,
     /// Bugs that tests of the simulator plant.
     pub planted: Planted,
 }
@@ -60,6 +64,8 @@ impl LogConfig {
             trailing_bytes: None,
             segment_bytes: None,
             chunk_operations: NonZeroU64::MAX,
+            scrub_interval: Duration::from_hours(24),
+            audit_selectors_max: 100_000,
             planted: Planted::default(),
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_storage::{Op, OpId, Ticket};
+use raftlog_storage::{FileName, Op, OpId, Ticket};
 use replicate_log::Operation;
 use thiserror::Error;
 
@@ -18,7 +18,7 @@ use crate::log::request::Purpose;
 pub enum LogEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(OpId, Op),
-    /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). Only one is pending at a time.
+    /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). At most two are pending at a time.
     Compress(Compression),
     /// Carry this out, and pass the result to [`Log::searched`](crate::Log::searched). Only one is pending at a time.
     Search(Search),
@@ -113,6 +113,13 @@ pub enum LogNotice {
         /// It has carried out the erasures up to this index.
         through: OperationIndex,
     },
+    /// A chunk has data that an earlier pass had removed.
+    ErasesAgain {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The file of the chunk.
+        file: FileName,
+    },
     /// A chunk was found to be damaged.
     Damaged {
         /// The replicator's node.
@@ -153,6 +160,10 @@ impl fmt::Display for LogNotice {
             Self::Erased { node, through } => write!(
                 f,
                 "Node {node}: its replicator has carried out the erasures up to index {through}"
+            ),
+            Self::ErasesAgain { node, file } => write!(
+                f,
+                "Node {node}: the replicator's file {file} has erased data, which it erases again"
             ),
             Self::Damaged { node, damaged } => write!(f, "Node {node}: {damaged}"),
             Self::PromiseHolds { node } => write!(

@@ -22,10 +22,21 @@ pub struct CopiedOperations {
     pub source_commit: OperationIndex,
     /// The copy continues, so the receiver commits only whole submissions. Its own node sets this.
     pub more_follow: bool,
+    /// The source knows that none of its chunks is from before an erasure.
+    pub is_audited: bool,
     records: Bytes,
 }
 
 impl CopiedOperations {
+    /// The receiver need not apply the erasures up to this index.
+    pub fn obeys_through(&self) -> OperationIndex {
+        if self.is_audited {
+            self.source_commit
+        } else {
+            OperationIndex(0)
+        }
+    }
+
     /// Encodes the operations that a replicator with this commit index has read.
     pub fn new(operations: &[Operation], source_commit: OperationIndex) -> Self {
         let mut records = Vec::with_capacity(operations.iter().map(Operation::weight).sum());
@@ -42,6 +53,7 @@ impl CopiedOperations {
             last: operations.last().map_or(OperationIndex(0), |last| last.index),
             source_commit,
             more_follow: false,
+            is_audited: true,
             records: records.into(),
         }
     }
@@ -78,6 +90,7 @@ impl From<CopiedOperations> for v1::CopiedOperations {
             first_index: copied.first.0,
             last_index: copied.last.0,
             source_commit_index: copied.source_commit.0,
+            audited: copied.is_audited,
             more_follow: copied.more_follow,
             records: copied.records,
         }
@@ -90,6 +103,7 @@ impl From<v1::CopiedOperations> for CopiedOperations {
             first: OperationIndex(copied.first_index),
             last: OperationIndex(copied.last_index),
             source_commit: OperationIndex(copied.source_commit_index),
+            is_audited: copied.audited,
             more_follow: copied.more_follow,
             records: copied.records,
         }

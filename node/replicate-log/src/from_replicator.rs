@@ -485,6 +485,7 @@ mod tests {
                     last: OperationIndex(3),
                 }),
                 unverified_bytes: 5,
+                scrubbed_at: Some(raftlog_time::UnixMicros(4)),
                 erasure: crate::ErasureProgress::default(),
             }),
             last_index: OperationIndex(9),

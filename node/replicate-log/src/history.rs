@@ -2,6 +2,7 @@
 
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 
 /// The history that a replicator has promised to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,6 +19,8 @@ pub struct KeptHistory {
     pub damaged: Option<ChunkRange>,
     /// The size of the chunks and segments that the replicator has yet to check.
     pub unverified_bytes: u64,
+    /// When the replicator has last finished a scrub.
+    pub scrubbed_at: Option<UnixMicros>,
     /// How far its files obey the erasures.
     pub erasure: ErasureProgress,
 }
@@ -56,6 +59,7 @@ impl From<KeptHistory> for v1::KeptHistory {
             last_erasure: history.erasure.last.0,
             erased_through: history.erasure.erased_through.0,
             pending_erasures: history.erasure.pending,
+            scrub_time_micros: history.scrubbed_at.map_or(0, |time| time.0),
             erasure_blocked: history.erasure.is_blocked,
             unverified_bytes: history.unverified_bytes,
         }
@@ -74,6 +78,7 @@ impl From<v1::KeptHistory> for KeptHistory {
             chunk_bytes: history.chunk_bytes,
             log_bytes: history.log_bytes,
             damaged: (history.damaged_first > 0).then_some(damaged),
+            scrubbed_at: (history.scrub_time_micros > 0).then_some(UnixMicros(history.scrub_time_micros)),
             erasure: ErasureProgress {
                 last: OperationIndex(history.last_erasure),
                 erased_through: OperationIndex(history.erased_through),

@@ -913,6 +913,9 @@ pub struct KeptHistory {
     /// A damaged chunk keeps an erasure from finishing.
     #[prost(bool, tag = "11")]
     pub erasure_blocked: bool,
+    /// When the replicator last finished a scrub, as Unix time in microseconds; 0 if it has not since its start.
+    #[prost(uint64, tag = "12")]
+    pub scrub_time_micros: u64,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2591,7 +2594,35 @@ pub struct ListedSubject {
     pub operation: ::core::option::Option<LoggedOperation>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetLogStatusRequest {}
+pub struct GetLogStatusRequest {
+    /// Ask for a scrub, which begins now or after the one that runs. The call does not wait for it. Ignored for a client that is limited to
+    /// prefixes.
+    #[prost(bool, tag = "1")]
+    pub scrub: bool,
+}
+/// A scrub checks every byte of a replicator's chunks, at a limited rate. The scrubs of a process count from 1.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubStatus {
+    /// The last scrub that has finished, and when, as Unix time in microseconds. Both are 0 until there is one.
+    #[prost(uint64, tag = "1")]
+    pub finished: u64,
+    #[prost(uint64, tag = "2")]
+    pub finished_time_micros: u64,
+    /// The last scrub that was asked for, also by this call.
+    #[prost(uint64, tag = "3")]
+    pub wanted: u64,
+    /// The size of the files that the running scrub has yet to check.
+    #[prost(uint64, tag = "4")]
+    pub remaining_bytes: u64,
+    /// The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none.
+    #[prost(uint64, tag = "5")]
+    pub damaged_first: u64,
+    #[prost(uint64, tag = "6")]
+    pub damaged_last: u64,
+    /// The replicator has yet to rule out that a chunk is from before an erasure.
+    #[prost(bool, tag = "7")]
+    pub audit_pending: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLogStatusResponse {
     /// 0 until a node has connected to the replicator.
@@ -2631,6 +2662,9 @@ pub struct GetLogStatusResponse {
     /// The highest feature level that the replicator supports; 0 stands for 1.
     #[prost(uint32, tag = "13")]
     pub feature_level_max: u32,
+    /// Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub.
+    #[prost(message, optional, tag = "14")]
+    pub scrub: ::core::option::Option<ScrubStatus>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResultHashesRequest {
@@ -3711,6 +3745,9 @@ pub struct ConsumerStatus {
     /// The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone.
     #[prost(uint64, optional, tag = "22")]
     pub requested_delay_milliseconds: ::core::option::Option<u64>,
+    /// The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk.
+    #[prost(bool, tag = "23")]
+    pub chunk_damaged: bool,
 }
 /// Why the work of a consumer may not get done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6045,6 +6082,9 @@ pub struct CopiedOperations {
     /// Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions.
     #[prost(bool, tag = "5")]
     pub more_follow: bool,
+    /// The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again.
+    #[prost(bool, tag = "6")]
+    pub audited: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {

@@ -827,8 +827,10 @@ type ConsumerStatus struct {
 	Paused             bool   `protobuf:"varint,21,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone.
 	RequestedDelayMilliseconds *uint64 `protobuf:"varint,22,opt,name=requested_delay_milliseconds,json=requestedDelayMilliseconds,proto3,oneof" json:"requested_delay_milliseconds,omitempty"`
-	unknownFields              protoimpl.UnknownFields
-	sizeCache                  protoimpl.SizeCache
+	// The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk.
+	ChunkDamaged  bool `protobuf:"varint,23,opt,name=chunk_damaged,json=chunkDamaged,proto3" json:"chunk_damaged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerStatus) Reset() {
@@ -1013,6 +1015,13 @@ func (x *ConsumerStatus) GetRequestedDelayMilliseconds() uint64 {
 		return *x.RequestedDelayMilliseconds
 	}
 	return 0
+}
+
+func (x *ConsumerStatus) GetChunkDamaged() bool {
+	if x != nil {
+		return x.ChunkDamaged
+	}
+	return false
 }
 
 // Why the work of a consumer may not get done.
@@ -2808,7 +2817,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x06worker\x18\x05 \x01(\tR\x06worker\x12&\n" +
 	"\x0fdue_time_micros\x18\x06 \x01(\x04R\rdueTimeMicros\x12 \n" +
 	"\fout_of_range\x18\a \x01(\bR\n" +
-	"outOfRange\"\xcf\a\n" +
+	"outOfRange\"\xf4\a\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
 	"\apending\x18\x02 \x01(\x04H\x00R\apending\x88\x01\x01\x120\n" +
@@ -2832,7 +2841,8 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x14next_scheduled_index\x18\x13 \x01(\x04R\x12nextScheduledIndex\x12/\n" +
 	"\x14next_due_time_micros\x18\x14 \x01(\x04R\x11nextDueTimeMicros\x12\x16\n" +
 	"\x06paused\x18\x15 \x01(\bR\x06paused\x12E\n" +
-	"\x1crequested_delay_milliseconds\x18\x16 \x01(\x04H\x03R\x1arequestedDelayMilliseconds\x88\x01\x01B\n" +
+	"\x1crequested_delay_milliseconds\x18\x16 \x01(\x04H\x03R\x1arequestedDelayMilliseconds\x88\x01\x01\x12#\n" +
+	"\rchunk_damaged\x18\x17 \x01(\bR\fchunkDamagedB\n" +
 	"\n" +
 	"\b_pendingB\x13\n" +
 	"\x11_pending_unparkedB\f\n" +

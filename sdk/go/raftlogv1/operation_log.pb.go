@@ -784,7 +784,10 @@ func (x *ListedSubject) GetOperation() *LoggedOperation {
 }
 
 type GetLogStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ask for a scrub, which begins now or after the one that runs. The call does not wait for it. Ignored for a client that is limited to
+	// prefixes.
+	Scrub         bool `protobuf:"varint,1,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -819,6 +822,111 @@ func (*GetLogStatusRequest) Descriptor() ([]byte, []int) {
 	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{8}
 }
 
+func (x *GetLogStatusRequest) GetScrub() bool {
+	if x != nil {
+		return x.Scrub
+	}
+	return false
+}
+
+// A scrub checks every byte of a replicator's chunks, at a limited rate. The scrubs of a process count from 1.
+type ScrubStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last scrub that has finished, and when, as Unix time in microseconds. Both are 0 until there is one.
+	Finished           uint64 `protobuf:"varint,1,opt,name=finished,proto3" json:"finished,omitempty"`
+	FinishedTimeMicros uint64 `protobuf:"varint,2,opt,name=finished_time_micros,json=finishedTimeMicros,proto3" json:"finished_time_micros,omitempty"`
+	// The last scrub that was asked for, also by this call.
+	Wanted uint64 `protobuf:"varint,3,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	// The size of the files that the running scrub has yet to check.
+	RemainingBytes uint64 `protobuf:"varint,4,opt,name=remaining_bytes,json=remainingBytes,proto3" json:"remaining_bytes,omitempty"`
+	// The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none.
+	DamagedFirst uint64 `protobuf:"varint,5,opt,name=damaged_first,json=damagedFirst,proto3" json:"damaged_first,omitempty"`
+	DamagedLast  uint64 `protobuf:"varint,6,opt,name=damaged_last,json=damagedLast,proto3" json:"damaged_last,omitempty"`
+	// The replicator has yet to rule out that a chunk is from before an erasure.
+	AuditPending  bool `protobuf:"varint,7,opt,name=audit_pending,json=auditPending,proto3" json:"audit_pending,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrubStatus) Reset() {
+	*x = ScrubStatus{}
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrubStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrubStatus) ProtoMessage() {}
+
+func (x *ScrubStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrubStatus.ProtoReflect.Descriptor instead.
+func (*ScrubStatus) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ScrubStatus) GetFinished() uint64 {
+	if x != nil {
+		return x.Finished
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetFinishedTimeMicros() uint64 {
+	if x != nil {
+		return x.FinishedTimeMicros
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetWanted() uint64 {
+	if x != nil {
+		return x.Wanted
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetRemainingBytes() uint64 {
+	if x != nil {
+		return x.RemainingBytes
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetDamagedFirst() uint64 {
+	if x != nil {
+		return x.DamagedFirst
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetDamagedLast() uint64 {
+	if x != nil {
+		return x.DamagedLast
+	}
+	return 0
+}
+
+func (x *ScrubStatus) GetAuditPending() bool {
+	if x != nil {
+		return x.AuditPending
+	}
+	return false
+}
+
 type GetLogStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 until a node has connected to the replicator.
@@ -845,13 +953,15 @@ type GetLogStatusResponse struct {
 	RetainAll bool `protobuf:"varint,12,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	// The highest feature level that the replicator supports; 0 stands for 1.
 	FeatureLevelMax uint32 `protobuf:"varint,13,opt,name=feature_level_max,json=featureLevelMax,proto3" json:"feature_level_max,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub.
+	Scrub         *ScrubStatus `protobuf:"bytes,14,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLogStatusResponse) Reset() {
 	*x = GetLogStatusResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +973,7 @@ func (x *GetLogStatusResponse) String() string {
 func (*GetLogStatusResponse) ProtoMessage() {}
 
 func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[9]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +986,7 @@ func (x *GetLogStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLogStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetLogStatusResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetLogStatusResponse) GetClusterId() uint64 {
@@ -970,6 +1080,13 @@ func (x *GetLogStatusResponse) GetFeatureLevelMax() uint32 {
 	return 0
 }
 
+func (x *GetLogStatusResponse) GetScrub() *ScrubStatus {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
+}
+
 type GetResultHashesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means the first index that the replicator has.
@@ -980,7 +1097,7 @@ type GetResultHashesRequest struct {
 
 func (x *GetResultHashesRequest) Reset() {
 	*x = GetResultHashesRequest{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1109,7 @@ func (x *GetResultHashesRequest) String() string {
 func (*GetResultHashesRequest) ProtoMessage() {}
 
 func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[10]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1122,7 @@ func (x *GetResultHashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesRequest.ProtoReflect.Descriptor instead.
 func (*GetResultHashesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetResultHashesRequest) GetFromIndex() uint64 {
@@ -1033,7 +1150,7 @@ type GetResultHashesResponse struct {
 
 func (x *GetResultHashesResponse) Reset() {
 	*x = GetResultHashesResponse{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1162,7 @@ func (x *GetResultHashesResponse) String() string {
 func (*GetResultHashesResponse) ProtoMessage() {}
 
 func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[11]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1175,7 @@ func (x *GetResultHashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultHashesResponse.ProtoReflect.Descriptor instead.
 func (*GetResultHashesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *GetResultHashesResponse) GetClusterId() uint64 {
@@ -1108,7 +1225,7 @@ type ResultHashes struct {
 
 func (x *ResultHashes) Reset() {
 	*x = ResultHashes{}
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1237,7 @@ func (x *ResultHashes) String() string {
 func (*ResultHashes) ProtoMessage() {}
 
 func (x *ResultHashes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_operation_log_proto_msgTypes[12]
+	mi := &file_raftlog_v1_operation_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1250,7 @@ func (x *ResultHashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultHashes.ProtoReflect.Descriptor instead.
 func (*ResultHashes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_operation_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ResultHashes) GetFirstIndex() uint64 {
@@ -1235,8 +1352,17 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1f\n" +
 	"\vtime_micros\x18\x03 \x01(\x04R\n" +
 	"timeMicros\x129\n" +
-	"\toperation\x18\x04 \x01(\v2\x1b.raftlog.v1.LoggedOperationR\toperation\"\x15\n" +
-	"\x13GetLogStatusRequest\"\x95\x04\n" +
+	"\toperation\x18\x04 \x01(\v2\x1b.raftlog.v1.LoggedOperationR\toperation\"+\n" +
+	"\x13GetLogStatusRequest\x12\x14\n" +
+	"\x05scrub\x18\x01 \x01(\bR\x05scrub\"\x89\x02\n" +
+	"\vScrubStatus\x12\x1a\n" +
+	"\bfinished\x18\x01 \x01(\x04R\bfinished\x120\n" +
+	"\x14finished_time_micros\x18\x02 \x01(\x04R\x12finishedTimeMicros\x12\x16\n" +
+	"\x06wanted\x18\x03 \x01(\x04R\x06wanted\x12'\n" +
+	"\x0fremaining_bytes\x18\x04 \x01(\x04R\x0eremainingBytes\x12#\n" +
+	"\rdamaged_first\x18\x05 \x01(\x04R\fdamagedFirst\x12!\n" +
+	"\fdamaged_last\x18\x06 \x01(\x04R\vdamagedLast\x12#\n" +
+	"\raudit_pending\x18\a \x01(\bR\fauditPending\"\xc4\x04\n" +
 	"\x14GetLogStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x12\n" +
@@ -1255,7 +1381,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x17dropped_attributes_hash\x18\v \x01(\x06R\x15droppedAttributesHash\x12\x1d\n" +
 	"\n" +
 	"retain_all\x18\f \x01(\bR\tretainAll\x12*\n" +
-	"\x11feature_level_max\x18\r \x01(\rR\x0ffeatureLevelMax\"7\n" +
+	"\x11feature_level_max\x18\r \x01(\rR\x0ffeatureLevelMax\x12-\n" +
+	"\x05scrub\x18\x0e \x01(\v2\x17.raftlog.v1.ScrubStatusR\x05scrub\"7\n" +
 	"\x16GetResultHashesRequest\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\"\xd5\x01\n" +
@@ -1291,7 +1418,7 @@ func file_raftlog_v1_operation_log_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_operation_log_proto_rawDescData
 }
 
-var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_raftlog_v1_operation_log_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_raftlog_v1_operation_log_proto_goTypes = []any{
 	(*LoggedOperation)(nil),         // 0: raftlog.v1.LoggedOperation
 	(*WatchRequest)(nil),            // 1: raftlog.v1.WatchRequest
@@ -1302,34 +1429,36 @@ var file_raftlog_v1_operation_log_proto_goTypes = []any{
 	(*ListSubjectsResponse)(nil),    // 6: raftlog.v1.ListSubjectsResponse
 	(*ListedSubject)(nil),           // 7: raftlog.v1.ListedSubject
 	(*GetLogStatusRequest)(nil),     // 8: raftlog.v1.GetLogStatusRequest
-	(*GetLogStatusResponse)(nil),    // 9: raftlog.v1.GetLogStatusResponse
-	(*GetResultHashesRequest)(nil),  // 10: raftlog.v1.GetResultHashesRequest
-	(*GetResultHashesResponse)(nil), // 11: raftlog.v1.GetResultHashesResponse
-	(*ResultHashes)(nil),            // 12: raftlog.v1.ResultHashes
-	nil,                             // 13: raftlog.v1.LoggedOperation.HeadersEntry
+	(*ScrubStatus)(nil),             // 9: raftlog.v1.ScrubStatus
+	(*GetLogStatusResponse)(nil),    // 10: raftlog.v1.GetLogStatusResponse
+	(*GetResultHashesRequest)(nil),  // 11: raftlog.v1.GetResultHashesRequest
+	(*GetResultHashesResponse)(nil), // 12: raftlog.v1.GetResultHashesResponse
+	(*ResultHashes)(nil),            // 13: raftlog.v1.ResultHashes
+	nil,                             // 14: raftlog.v1.LoggedOperation.HeadersEntry
 }
 var file_raftlog_v1_operation_log_proto_depIdxs = []int32{
-	13, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
+	14, // 0: raftlog.v1.LoggedOperation.headers:type_name -> raftlog.v1.LoggedOperation.HeadersEntry
 	0,  // 1: raftlog.v1.WatchResponse.operations:type_name -> raftlog.v1.LoggedOperation
 	0,  // 2: raftlog.v1.ReadResponse.operations:type_name -> raftlog.v1.LoggedOperation
 	7,  // 3: raftlog.v1.ListSubjectsResponse.subjects:type_name -> raftlog.v1.ListedSubject
 	0,  // 4: raftlog.v1.ListedSubject.operation:type_name -> raftlog.v1.LoggedOperation
-	12, // 5: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
-	1,  // 6: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
-	3,  // 7: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
-	5,  // 8: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
-	8,  // 9: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
-	10, // 10: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
-	2,  // 11: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
-	4,  // 12: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
-	6,  // 13: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
-	9,  // 14: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
-	11, // 15: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
-	11, // [11:16] is the sub-list for method output_type
-	6,  // [6:11] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	9,  // 5: raftlog.v1.GetLogStatusResponse.scrub:type_name -> raftlog.v1.ScrubStatus
+	13, // 6: raftlog.v1.GetResultHashesResponse.results:type_name -> raftlog.v1.ResultHashes
+	1,  // 7: raftlog.v1.OperationLog.Watch:input_type -> raftlog.v1.WatchRequest
+	3,  // 8: raftlog.v1.OperationLog.Read:input_type -> raftlog.v1.ReadRequest
+	5,  // 9: raftlog.v1.OperationLog.ListSubjects:input_type -> raftlog.v1.ListSubjectsRequest
+	8,  // 10: raftlog.v1.OperationLog.GetLogStatus:input_type -> raftlog.v1.GetLogStatusRequest
+	11, // 11: raftlog.v1.ResultLog.GetResultHashes:input_type -> raftlog.v1.GetResultHashesRequest
+	2,  // 12: raftlog.v1.OperationLog.Watch:output_type -> raftlog.v1.WatchResponse
+	4,  // 13: raftlog.v1.OperationLog.Read:output_type -> raftlog.v1.ReadResponse
+	6,  // 14: raftlog.v1.OperationLog.ListSubjects:output_type -> raftlog.v1.ListSubjectsResponse
+	10, // 15: raftlog.v1.OperationLog.GetLogStatus:output_type -> raftlog.v1.GetLogStatusResponse
+	12, // 16: raftlog.v1.ResultLog.GetResultHashes:output_type -> raftlog.v1.GetResultHashesResponse
+	12, // [12:17] is the sub-list for method output_type
+	7,  // [7:12] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_operation_log_proto_init() }
@@ -1345,7 +1474,7 @@ func file_raftlog_v1_operation_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_operation_log_proto_rawDesc), len(file_raftlog_v1_operation_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

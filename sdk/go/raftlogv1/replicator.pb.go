@@ -662,7 +662,9 @@ type CopiedOperations struct {
 	// Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian.
 	Records []byte `protobuf:"bytes,4,opt,name=records,proto3" json:"records,omitempty"`
 	// Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions.
-	MoreFollow    bool `protobuf:"varint,5,opt,name=more_follow,json=moreFollow,proto3" json:"more_follow,omitempty"`
+	MoreFollow bool `protobuf:"varint,5,opt,name=more_follow,json=moreFollow,proto3" json:"more_follow,omitempty"`
+	// The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again.
+	Audited       bool `protobuf:"varint,6,opt,name=audited,proto3" json:"audited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -728,6 +730,13 @@ func (x *CopiedOperations) GetRecords() []byte {
 func (x *CopiedOperations) GetMoreFollow() bool {
 	if x != nil {
 		return x.MoreFollow
+	}
+	return false
+}
+
+func (x *CopiedOperations) GetAudited() bool {
+	if x != nil {
+		return x.Audited
 	}
 	return false
 }
@@ -4539,7 +4548,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04R\x05count\x124\n" +
 	"\x06copied\x18\x04 \x01(\v2\x1c.raftlog.v1.CopiedOperationsR\x06copied\x12/\n" +
 	"\x05range\x18\x05 \x01(\v2\x19.raftlog.v1.EraseResponseR\x05range\x123\n" +
-	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xbd\x01\n" +
+	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\xd7\x01\n" +
 	"\x10CopiedOperations\x12\x1f\n" +
 	"\vfirst_index\x18\x01 \x01(\x04R\n" +
 	"firstIndex\x12\x1d\n" +
@@ -4548,7 +4557,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x13source_commit_index\x18\x03 \x01(\x04R\x11sourceCommitIndex\x12\x18\n" +
 	"\arecords\x18\x04 \x01(\fR\arecords\x12\x1f\n" +
 	"\vmore_follow\x18\x05 \x01(\bR\n" +
-	"moreFollow\"m\n" +
+	"moreFollow\x12\x18\n" +
+	"\aaudited\x18\x06 \x01(\bR\aaudited\"m\n" +
 	"\x15ReadOwnHistoryRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"Z\n" +

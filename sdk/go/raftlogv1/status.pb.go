@@ -978,8 +978,10 @@ type KeptHistory struct {
 	PendingErasures uint64 `protobuf:"varint,10,opt,name=pending_erasures,json=pendingErasures,proto3" json:"pending_erasures,omitempty"`
 	// A damaged chunk keeps an erasure from finishing.
 	ErasureBlocked bool `protobuf:"varint,11,opt,name=erasure_blocked,json=erasureBlocked,proto3" json:"erasure_blocked,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// When the replicator last finished a scrub, as Unix time in microseconds; 0 if it has not since its start.
+	ScrubTimeMicros uint64 `protobuf:"varint,12,opt,name=scrub_time_micros,json=scrubTimeMicros,proto3" json:"scrub_time_micros,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *KeptHistory) Reset() {
@@ -1087,6 +1089,13 @@ func (x *KeptHistory) GetErasureBlocked() bool {
 		return x.ErasureBlocked
 	}
 	return false
+}
+
+func (x *KeptHistory) GetScrubTimeMicros() uint64 {
+	if x != nil {
+		return x.ScrubTimeMicros
+	}
+	return 0
 }
 
 // A condition for readiness that a node does not meet.
@@ -1840,7 +1849,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"copyTarget\x12(\n" +
 	"\x10node_first_index\x18\x05 \x01(\x04R\x0enodeFirstIndex\x12$\n" +
 	"\x0enode_log_bytes\x18\x06 \x01(\x04R\fnodeLogBytes\x12%\n" +
-	"\x0eerased_through\x18\a \x01(\x04R\rerasedThrough\"\xa6\x03\n" +
+	"\x0eerased_through\x18\a \x01(\x04R\rerasedThrough\"\xd2\x03\n" +
 	"\vKeptHistory\x12!\n" +
 	"\fkept_through\x18\x01 \x01(\x04R\vkeptThrough\x12%\n" +
 	"\x0esealed_through\x18\x02 \x01(\x04R\rsealedThrough\x12\x1f\n" +
@@ -1854,7 +1863,8 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x0eerased_through\x18\t \x01(\x04R\rerasedThrough\x12)\n" +
 	"\x10pending_erasures\x18\n" +
 	" \x01(\x04R\x0fpendingErasures\x12'\n" +
-	"\x0ferasure_blocked\x18\v \x01(\bR\x0eerasureBlocked\"X\n" +
+	"\x0ferasure_blocked\x18\v \x01(\bR\x0eerasureBlocked\x12*\n" +
+	"\x11scrub_time_micros\x18\f \x01(\x04R\x0fscrubTimeMicros\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xad\x01\n" +

@@ -143,7 +143,11 @@ impl Case<'_> {
         }
         let stops_all = self.has_one_queue() || self.observed.status().next_kept_index > 0;
         let full = self.finding(Problem::ConsumerTooManyQueues, Kind::Stalled);
-        gap.filter(|_| stops_all).or(full).filter(|_| is_behind)
+        let damage = self.finding(Problem::ConsumerChunkDamaged, Kind::Stalled);
+        gap.filter(|_| stops_all)
+            .or(full)
+            .or(damage)
+            .filter(|_| is_behind)
     }
 
     fn failed(&self) -> Option<Cause> {

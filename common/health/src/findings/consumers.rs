@@ -55,6 +55,12 @@ fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
     let name = &observed.consumer.name;
     let status = observed.status();
     Some(match status.stalled() {
+        ConsumerStall::Unspecified if status.chunk_damaged => notice(
+            Problem::ConsumerChunkDamaged,
+            format!("Consumer {name} needs operations that the leader has in a damaged chunk"),
+            "It skips nothing by itself, and goes on once the file is put back or a member with an intact copy leads",
+            "`raftctl explain` names the file, and the ways to repair it".to_owned(),
+        ),
         ConsumerStall::Unspecified => return None,
         ConsumerStall::OutOfRange => notice(
             Problem::ConsumerOutOfRange,

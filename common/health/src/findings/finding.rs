@@ -64,6 +64,7 @@ pub enum Problem {
     ClocksDiffer,
     ConsumerOutOfRange,
     ConsumerTooManyQueues,
+    ConsumerChunkDamaged,
     ConsumerNearRetention,
     ConsumerPaused,
     ConsumerWithoutWorkers,

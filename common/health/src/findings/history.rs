@@ -91,11 +91,14 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
         impact: Impact::Degraded,
         nodes: vec![status.node],
         cause: format!(
-            "The replicator of node {} has a damaged or missing chunk: chunk-{first:016x}-{last:016x}, with the operations {first} to {last}",
-            status.node
+            "The replicator of node {} has a damaged or missing chunk: {}, with the operations {first} to {last}",
+            status.node,
+            history::chunk_file(first, last)
         ),
         consequence: consequence.to_owned(),
-        next: format!("check the disk; {replacement}"),
+        next: format!(
+            "check the disk, and put the file back from a backup of this member; otherwise {replacement}"
+        ),
     })
 }
 
@@ -156,8 +159,23 @@ pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
     );
     std::iter::once(count)
         .chain(size_note(situation))
+        .chain(scrub_note(situation))
         .chain(erasure_note(situation))
         .collect()
+}
+
+/// Says when the chunks were last checked, because later damage is not known.
+fn scrub_note(situation: &Situation<'_>) -> Option<String> {
+    let times = situation
+        .members
+        .iter()
+        .filter_map(|status| Some((status.node, history::kept(status)?.scrub_time_micros)));
+    let (nodes, times): (Vec<_>, Vec<_>) = times.filter(|(_, time)| *time > 0).unzip();
+    let oldest = words::moment(times.into_iter().min()?)?;
+    Some(format!(
+        "The chunks of {} were last scrubbed at {oldest} or later; `raftctl verify` checks them now",
+        words::nodes(&nodes)
+    ))
 }
 
 /// Describes the member that is furthest behind with erasures, if there are any.

@@ -77,7 +77,7 @@ impl Consumer {
                 self.erasures.obeyed = through;
             }
             Found::Gone { first } => self.erasures.obeyed = first - 1,
-            Found::Count(_) | Found::Due { .. } | Found::Failed => return,
+            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return,
         }
         self.unstored.concerns_workers = true;
     }

@@ -84,6 +84,8 @@ pub(super) struct Reads {
     failed_until: Time,
     /// Set if the last scan found that its operations are gone.
     pub(super) gap: Option<Gap>,
+    /// The first index of the last read that has met a damaged chunk, and when that was.
+    damage: Option<(OperationIndex, Time)>,
     /// The number of refills of single queues that are in progress.
     refills: usize,
     is_refilling_all: bool,
@@ -102,6 +104,21 @@ impl Reads {
             budget: self.budget,
             ..Self::default()
         };
+    }
+
+    fn note_damage(&mut self, now: Time, read: &Read, found: &Found) {
+        match (&read.purpose, found) {
+            // A count holds up no operation, and queues are refilled singly after a refill of all has failed.
+            (Purpose::Count(_) | Purpose::CountDue(..) | Purpose::RefillAll, _) => {}
+            (_, Found::Damaged) => self.damage = Some((read.from, now)),
+            (_, Found::Operations { .. }) => _ = self.damage.take_if(|(from, _)| *from == read.from),
+            _ => {}
+        }
+    }
+
+    /// Whether the consumer waits at a damaged chunk. A read that is still needed is repeated well within [`IDLE_INTERVAL`].
+    pub(super) fn meets_damage(&self, now: Time) -> bool {
+        self.damage.is_some_and(|(_, met)| now < met + IDLE_INTERVAL)
     }
 
     /// The times at which a read may become possible.
@@ -333,7 +350,8 @@ impl Consumer {
             return;
         }
         self.deadline = AT_ONCE;
-        if found == Found::Failed {
+        self.reads.note_damage(now, read, &found);
+        if matches!(found, Found::Damaged | Found::Failed) {
             self.reads.failed_until = now + FAILURE_WAIT;
         }
         if let Found::Operations { through, .. } = found {
@@ -380,7 +398,7 @@ impl Consumer {
                     look_again: now + IDLE_INTERVAL,
                 });
             }
-            Found::Count(_) | Found::Due { .. } | Found::Failed => {}
+            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => {}
         }
     }
 
@@ -411,7 +429,8 @@ impl Consumer {
                         until: now + IDLE_INTERVAL,
                     };
                 }
-                Found::Gone { .. } | Found::Count(_) | Found::Due { .. } | Found::Failed => {}
+                Found::Gone { .. } | Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => {
+                }
             }
         });
     }
@@ -468,7 +487,7 @@ fn check_next_operation(queue: &mut Queue, found: &Found, ready: State) {
     let still_matches = match found {
         Found::Operations { operations, .. } => operations.first().is_some_and(|it| it.index == queue.next.0),
         Found::Gone { .. } => true,
-        Found::Count(_) | Found::Due { .. } | Found::Failed => return,
+        Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return,
     };
     queue.is_unchecked = false;
     // An expired lease may have other operations that no longer match.

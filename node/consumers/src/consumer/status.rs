@@ -144,6 +144,7 @@ impl Consumer {
             requested_delay_milliseconds: self.shortening.as_ref().map(|it| milliseconds(it.delay)),
             last_pull_time_micros: self.last_pull.0,
             waiting_pulls: u32::try_from(self.pulls.len()).unwrap_or(u32::MAX),
+            chunk_damaged: self.reads.meets_damage(now),
             served_milliseconds: milliseconds(now - self.served_since),
             ..Default::default()
         };

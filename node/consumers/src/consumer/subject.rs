@@ -86,7 +86,7 @@ impl Consumer {
                     ..progress(SubjectState::Behind, read.from)
                 }));
             }
-            Found::Count(_) | Found::Due { .. } | Found::Failed => return None,
+            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return None,
         };
         let from = first_not_done.max(searched + 1);
         Some(if Some(from) > read.to {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBuilder, Damage, Head};
+use raftlog_chunk::{ChunkBuilder, Damage};
 use raftlog_raft::ids::MemberId;
 use raftlog_storage::Op;
 use replicate_log::erasure::Mask;
 use replicate_log::{ChunkRange, Operation, OperationPosition};
 
-use super::chunks::{Problem, StoredChunk, check_head, file_of};
+use super::chunks::{Problem, StoredChunk, file_of};
+use super::erasure::audit::{InspectedChunk, inspect};
 
 /// Work on a chunk.
 #[derive(Debug)]
@@ -23,6 +24,12 @@ pub(super) enum Work {
     Finish(Box<ChunkBuilder>, MemberId),
     /// Apply erasures to the bytes of a stored chunk.
     Rewrite {
+        chunk: ChunkRange,
+        bytes: Bytes,
+        mask: Arc<Mask>,
+    },
+    /// See [`inspect`].
+    Inspect {
         chunk: ChunkRange,
         owner: MemberId,
         bytes: Bytes,
@@ -39,6 +46,7 @@ pub(super) enum Built {
     Open(Box<ChunkBuilder>),
     Complete(NewChunk),
     Rewritten(ChunkRange, Result<Option<Bytes>, Problem>),
+    Inspected(ChunkRange, Result<InspectedChunk, Problem>),
 }
 
 /// A chunk that is not on disk yet.
@@ -55,24 +63,23 @@ impl Compression {
         Compressed(match self.0 {
             Work::Add(builder, operations) => add(builder, operations),
             Work::Finish(builder, owner) => NewChunk::of(*builder, owner).map(Built::Complete),
-            Work::Rewrite {
+            Work::Rewrite { chunk, bytes, mask } => {
+                let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
+                Ok(Built::Rewritten(chunk, rewritten.map_err(Problem::from)))
+            }
+            Work::Inspect {
                 chunk,
                 owner,
                 bytes,
                 mask,
-            } => Ok(Built::Rewritten(chunk, rewrite(chunk, owner, &bytes, &mask))),
+            } => Ok(Built::Inspected(chunk, inspect(chunk, owner, &bytes, &mask))),
         })
     }
 
     /// Whether it belongs to an erasure, which no writer waits for.
     pub fn is_erasure(&self) -> bool {
-        matches!(self.0, Work::Rewrite { .. })
+        matches!(self.0, Work::Rewrite { .. } | Work::Inspect { .. })
     }
-}
-
-fn rewrite(chunk: ChunkRange, owner: MemberId, bytes: &Bytes, mask: &Mask) -> Result<Option<Bytes>, Problem> {
-    check_head(&Head::decode(bytes)?, owner, chunk)?;
-    Ok(raftlog_chunk::rewrite(bytes, mask)?)
 }
 
 fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, Damage> {

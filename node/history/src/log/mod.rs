@@ -31,10 +31,10 @@ use super::config::LogConfig;
 use super::effect::{LogEffect, LogEvent, LogNotice};
 use crate::effect::Effects;
 use chain::TimedPosition;
-use chunks::Chunks;
+use chunks::{Chunks, ScrubSchedule};
 use compaction::Compaction;
 use durable_state::{DurableState, Sealed};
-use erasure::{ERASE_CHUNK, Erasures};
+use erasure::{AUDIT_CHUNK, ERASE_CHUNK, Erasures};
 use reader::Reader;
 use reading::Reading;
 use record::OperationRecord;
@@ -44,6 +44,8 @@ use sealing::{STORE_CHUNK, Sealing};
 use tail::LogTail;
 use writing::Writing;
 
+/// The time between two calls of [`Log::check_chunks`].
+pub const CHUNK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
 const UNEXECUTED_SEGMENTS: u64 = 3;
 /// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
@@ -97,6 +99,12 @@ impl Log {
         wal.compact(state.before_segments().index);
         if state.sealed.is_some() {
             wal.keep_short(volume_bytes);
+        }
+        if state
+            .sealed
+            .is_some_and(|sealed| sealed.erased_through > OperationIndex(0))
+        {
+            wal.remove_spares();
         }
         // The ages are only needed with a limit for them.
         let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
@@ -259,7 +267,37 @@ impl Log {
 
     /// Whether a segment or a chunk waits for free space.
     pub fn is_disk_full(&self) -> bool {
-        self.writing.is_disk_full() || self.lacks_space_for_chunk
+        self.writing.is_disk_full() || self.chunks_lack_space()
+    }
+
+    fn chunks_lack_space(&self) -> bool {
+        self.lacks_space_for_chunk || self.chunks.manifest.lacks_space() || self.erasures.audit_lacks_space()
+    }
+
+    /// The scrubs of this process.
+    pub fn scrubs(&self) -> ScrubSchedule {
+        self.chunks.scrubs
+    }
+
+    /// Asks for a scrub that begins after this call.
+    pub fn request_scrub(&mut self) {
+        self.chunks.request_scrub();
+    }
+
+    /// Compares the lengths of all files with those that erasures have left.
+    pub fn list_chunks(&mut self) {
+        self.chunks.list();
+    }
+
+    /// Whether [`Log::audit_status`] may still lack the result of [`Log::list_chunks`].
+    pub fn is_listing_chunks(&self) -> bool {
+        self.chunks.is_listing()
+    }
+
+    /// Looks for chunks whose files have changed. Call it every [`CHUNK_CHECK_INTERVAL`].
+    pub fn check_chunks(&mut self, now: UnixMicros) {
+        self.chunks.tick(now, self.config.scrub_interval);
+        self.tick_audit();
     }
 
     /// How much is on disk.
@@ -397,7 +435,7 @@ impl Log {
         }
         if self.writing.is_disk_full() {
             self.writing.wake_in(self.config.full_disk_delay, effects);
-        } else if self.has_to_write(state) || self.lacks_space_for_chunk || !self.reading.stalled.is_empty() {
+        } else if self.has_to_write(state) || self.chunks_lack_space() || !self.reading.stalled.is_empty() {
             self.writing.wake_in(self.config.write_delay, effects);
         }
     }
@@ -422,6 +460,7 @@ impl Log {
         if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
             self.sealing.retry();
             self.erasures.retry();
+            self.chunks.manifest.retry();
             self.repeat_stalled_reads(&mut events);
         }
         if self.writing.is_disk_full()
@@ -451,6 +490,7 @@ impl Log {
         while let Some((id, op)) = self.wal.next_op() {
             effects.push(LogEffect::Disk(id, op));
         }
+        self.chunks.store_manifest_when_due();
         for (id, op) in std::mem::take(&mut self.chunks.ops) {
             effects.push(LogEffect::Disk(id, op));
         }
@@ -476,7 +516,16 @@ impl Log {
             self.erasure_disk_done(outcome)?;
             return Ok(Vec::new());
         }
+        if id == AUDIT_CHUNK {
+            self.audit_disk_done(outcome)?;
+            return Ok(Vec::new());
+        }
         if self.chunks.awaits(id) {
+            if let Ok(Outcome::Files(files)) = &outcome
+                && self.erasures.erased_through > OperationIndex(0)
+            {
+                self.wal.remove_restored(files);
+            }
             let finished = self.chunks.complete(id, outcome)?;
             return Ok(Vec::from_iter(
                 finished.and_then(|finished| self.finish_read(finished)),
@@ -581,9 +630,8 @@ impl Log {
         }
     }
 
-    /// Takes the free space of the volume. That changes if a chunk is deleted, so this also looks for some chunks.
+    /// Takes the free space of the volume.
     pub fn free_space_changed(&mut self, free_bytes: u64) {
-        self.chunks.probe();
         self.compaction
             .free_space_changed(self.wal.used_bytes() + self.chunk_bytes(), free_bytes);
     }

@@ -41,6 +41,9 @@ impl Log {
     /// Every operation passes here before it leaves the log.
     pub(super) fn masked(&self, mut operations: Vec<Operation>) -> Vec<Operation> {
         self.erasures.pending.mask().apply(&mut operations);
+        if let Some(audit) = &self.erasures.audit {
+            audit.mask().apply(&mut operations);
+        }
         operations
     }
 

@@ -116,6 +116,7 @@ impl Log {
             log_bytes: self.wal.used_bytes(),
             damaged: self.chunks.last_damaged(),
             unverified_bytes: self.unverified_bytes(),
+            scrubbed_at: self.chunks.scrubs.finished_at,
             erasure: self.erasure_progress(),
         })
     }
@@ -238,6 +239,7 @@ impl Log {
             Built::Open(builder) => self.sealing = Sealing::Open(builder),
             Built::Complete(chunk) => self.sealing = Sealing::ToStore(chunk),
             Built::Rewritten(chunk, result) => self.rewritten(chunk, result),
+            Built::Inspected(chunk, result) => self.inspected(chunk, result),
         }
         Ok(())
     }
@@ -251,7 +253,7 @@ impl Log {
         self.lacks_space_for_chunk = result.is_err();
         match result {
             Ok(_) => {
-                self.chunks.push(chunk.stored());
+                self.chunks.push(chunk.stored(), chunk.last);
                 self.sealed.as_mut().expect("sealing is permitted").last = chunk.last;
             }
             Err(error) if error.kind == DiskErrorKind::Full => self.sealing = Sealing::Held(chunk),

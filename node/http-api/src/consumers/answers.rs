@@ -121,7 +121,7 @@ impl Serialize for ConsumerJson<'_> {
             v1::ConsumerOrder::Subject | v1::ConsumerOrder::Unspecified => "subject",
         };
         let stalled = match status.stalled() {
-            v1::ConsumerStall::Unspecified => None,
+            v1::ConsumerStall::Unspecified => status.chunk_damaged.then_some("CHUNK_DAMAGED"),
             v1::ConsumerStall::OutOfRange => Some("OUT_OF_RANGE"),
             v1::ConsumerStall::TooManyQueues => Some("TOO_MANY_QUEUES"),
         };

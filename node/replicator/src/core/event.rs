@@ -6,6 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::ExecutorEvent;
 use raftlog_replicator_log::Compressed;
 use raftlog_storage::{DiskError, OpId, Outcome};
+use raftlog_time::UnixMicros;
 use replicate_log::{ChunkRange, Hello, StreamId, ToReplicator};
 
 /// Identifies a request for operations ([`Event::Fetch`]). The driver chooses it and never reuses it.
@@ -46,6 +47,12 @@ pub enum Event {
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.
     EraseNow(OperationIndex),
+    /// The current time, every [`CHUNK_CHECK_INTERVAL`](raftlog_replicator_log::CHUNK_CHECK_INTERVAL).
+    CheckChunks(UnixMicros),
+    /// A client asks for a scrub.
+    Scrub,
+    /// A client asks whether any file has erased data, and one may just have been put back.
+    ListChunks,
     /// The executor reports something, or an administrator has a command for it.
     Executor(ExecutorEvent),
     /// A client requests committed operations.

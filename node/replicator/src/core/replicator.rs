@@ -136,6 +136,9 @@ impl Replicator {
             }
             Event::Searched(chunks) => self.log.searched(chunks),
             Event::EraseNow(erasure) => self.log.erase_now(erasure),
+            Event::CheckChunks(now) => self.log.check_chunks(now),
+            Event::ListChunks => self.log.list_chunks(),
+            Event::Scrub => self.log.request_scrub(),
             Event::Executor(event) => self.executor_event(event),
             Event::Fetch {
                 id,
@@ -202,6 +205,11 @@ impl Replicator {
     /// How far the files obey the erasures.
     pub fn erasure(&self) -> ErasureProgress {
         self.log.erasure_progress()
+    }
+
+    /// See [`Log::is_listing_chunks`].
+    pub fn is_listing_chunks(&self) -> bool {
+        self.log.is_listing_chunks()
     }
 
     /// See [`Log::retention_used`].
@@ -307,6 +315,8 @@ impl Replicator {
             wal_bytes: wal.disk_bytes(),
             chunk_bytes: self.log.chunk_bytes(),
             erasure: self.erasure(),
+            audit: self.log.audit_status(),
+            scrubs: self.log.scrubs(),
             chunks_to_erase: self.log.chunks_to_erase(),
             history: self.log.kept_history(),
             wal_segments: wal.segments(),
@@ -562,7 +572,7 @@ impl Replicator {
                     .iter()
                     .rfind(|it| it.ends_submission() || !copied.more_follow);
                 let commit = last_whole.map_or(committed, |operation| operation.index);
-                self.log.note_source(copied.source_commit);
+                self.log.note_source(copied.obeys_through());
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
                 self.commit_to(commit.min(agreed));
             }

@@ -3,6 +3,7 @@
 use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicator_executors::ParkedCounts;
+use raftlog_replicator_log::{AuditStatus, ScrubSchedule};
 use replicate_log::{ErasureProgress, KeptHistory, OperationPosition};
 
 /// The status of a replicator. All indexes are operation indexes.
@@ -69,6 +70,10 @@ pub struct Status {
     pub history: Option<KeptHistory>,
     /// How far the files obey the erasures.
     pub erasure: ErasureProgress,
+    /// Whether they still obey those that were carried out.
+    pub audit: AuditStatus,
+    /// The scrubs of the chunks.
+    pub scrubs: ScrubSchedule,
     /// The number of chunks that the pass of an erasure has yet to look at.
     pub chunks_to_erase: usize,
     /// Number of segments on disk.

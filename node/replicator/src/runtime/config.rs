@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::bail;
 use raftlog_net::address;
@@ -31,6 +32,7 @@ pub(super) struct Config {
     /// `None`: as the data directory remembers it.
     pub(super) retain_all: Option<bool>,
     pub(super) replay: bool,
+    pub(super) scrub_interval: Duration,
     pub(super) watchers_max: u32,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
@@ -88,6 +90,7 @@ impl Config {
             },
             retain_all: flags.retain_all.or(limit.map(|_| false)),
             replay: flags.replay,
+            scrub_interval: flags.scrub_interval,
             watchers_max: flags.watchers_max,
             http_listen: flags.http_listen,
             log_format: flags.log_format,

@@ -76,6 +76,10 @@ pub(super) struct Flags {
     #[arg(long, env = "REPLICATOR_REPLAY", value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) replay: bool,
 
+    /// With --retain-all: pause between two scrubs, which check every byte of the history's chunks at 32 MiB/s; 0: only at a start and on request
+    #[arg(long, env = "REPLICATOR_SCRUB_INTERVAL", value_name = "DURATION", default_value = "24h", value_parser = quantity::duration)]
+    pub(super) scrub_interval: Duration,
+
     /// Keep at most this many committed operations for clients that watch
     #[arg(
         long,

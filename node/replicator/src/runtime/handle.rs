@@ -11,9 +11,9 @@ use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::scheduler::{Command, Selection};
 use raftlog_replicator_executors::{CommandError, ParkedPage, Source, Wanted};
-use raftlog_replicator_log::FetchError;
 use raftlog_replicator_log::committed::{CommittedLog, Origin, ReadError};
 use raftlog_replicator_log::subjects::{IndexSetup, Limits, SubjectIndex};
+use raftlog_replicator_log::{FetchError, ScrubSchedule};
 use replicate_log::{Checkpoint, Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,9 @@ pub(super) enum Request {
         to_node: ToNode,
     },
     /// The stream has ended.
-    Close { stream: StreamId },
+    Close {
+        stream: StreamId,
+    },
     Fetch {
         from: OperationIndex,
         to: OperationIndex,
@@ -52,6 +54,12 @@ pub(super) enum Request {
     },
     /// See [`Event::EraseNow`](crate::core::Event::EraseNow).
     EraseNow(OperationIndex),
+    Scrub {
+        answer: oneshot::Sender<ScrubSchedule>,
+    },
+    ListChunks {
+        done: oneshot::Sender<()>,
+    },
     ListParked {
         selection: Selection,
         after: OperationIndex,
@@ -216,6 +224,20 @@ impl Handle {
     /// Sends a request to the core.
     pub(super) async fn request(&self, request: Request) -> Result<(), Stopping> {
         self.requests.send(request).await.map_err(|_| Stopping)
+    }
+
+    /// Waits until the status includes the files that were put back before this call.
+    pub(super) async fn list_chunks(&self) -> Result<(), Stopping> {
+        let (done, listed) = oneshot::channel();
+        self.request(Request::ListChunks { done }).await?;
+        listed.await.map_err(|_| Stopping)
+    }
+
+    /// Asks for a scrub, and returns the schedule that includes it.
+    pub(super) async fn request_scrub(&self) -> Result<ScrubSchedule, Stopping> {
+        let (answer, answered) = oneshot::channel();
+        self.request(Request::Scrub { answer }).await?;
+        answered.await.map_err(|_| Stopping)
     }
 
     /// Passes on a message of a node, as soon as the core takes it.

@@ -268,6 +268,7 @@ fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
         log: LogConfig {
             retention: config.retention,
             retain_all: retain_all.is_on(),
+            scrub_interval: config.scrub_interval,
             ..LogConfig::new(config.node)
         },
         execution: config.executor.execution(config.node, config.execute_on),

@@ -329,7 +329,7 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
     // Feeds large operations until the log begins after `index`.
     let drop_beyond = async |node: &mut MockNode, log: &mut Log, index: u64| loop {
         let mut client = program.operation_log().await;
-        let status = client.get_log_status(GetLogStatusRequest {}).await;
+        let status = client.get_log_status(GetLogStatusRequest::default()).await;
         let dropped = status.unwrap().into_inner().dropped_index;
         if dropped > index {
             return dropped;

@@ -20,7 +20,7 @@ use raftlog_access::{Guard, Sight};
 use raftlog_net::budget::{Budget, Client};
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
-use raftlog_proto::v1::GetLogStatusResponse;
+use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse};
 use raftlog_proto::{error, reason};
 use replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
 use tokio::sync::Semaphore;
@@ -119,10 +119,18 @@ impl Relay {
     async fn log_status(
         &self,
         sight: Sight,
+        request: GetLogStatusRequest,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
         let mut answer = self
-            .call("GetLogStatus", sight, Client::default(), Lane::Wide, &(), timeout)
+            .call(
+                "GetLogStatus",
+                sight,
+                Client::default(),
+                Lane::Wide,
+                &request,
+                timeout,
+            )
             .await?;
         // The response is far smaller than the flow control window. No bytes are released, so that window limits what is read here.
         let mut bytes = Vec::new();

@@ -127,6 +127,8 @@ impl OperationLog for Relay {
         request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
         let sight = Reader::of(request.extensions()).sight();
-        self.log_status(sight, timeout(&request)).await.map(Response::new)
+        self.log_status(sight, *request.get_ref(), timeout(&request))
+            .await
+            .map(Response::new)
     }
 }

@@ -171,7 +171,7 @@ impl ReplicatorLink {
     /// Whether the server at `channel` may be this node's replicator.
     async fn is_own(&self, channel: Channel) -> bool {
         let mut client = OperationLogClient::new(channel);
-        let asking = client.get_log_status(v1::GetLogStatusRequest {});
+        let asking = client.get_log_status(v1::GetLogStatusRequest::default());
         match tokio::time::timeout(TIMEOUT, asking).await {
             Ok(Ok(status)) => status.get_ref().node == self.config.node,
             // A replicator with a separate port for its node does not serve `OperationLog` there, so it cannot be identified.

@@ -34,8 +34,8 @@ impl Scanner {
         mut done: impl FnMut(OpId, Result<Outcome, DiskError>) + Send + 'static,
     ) -> io::Result<Self> {
         let directory = disk.directory_path().to_owned();
-        // A log has one scan in flight, and the chunks next to it have another.
-        let (requests, queue) = sync_channel::<Request>(2);
+        // A log has one scan in flight, and the chunks next to it have one each for a scrub, a recheck and an audit.
+        let (requests, queue) = sync_channel::<Request>(4);
         thread::Builder::new().name("disk-scan".into()).spawn(move || {
             let mut pace = Pace::default();
             for request in queue {

@@ -5,6 +5,7 @@
 //! retirement does not survive a restart; the caller asks again.
 
 use super::Wal;
+use crate::disk::{FileInfo, FileName};
 use crate::record::Record;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,26 @@ impl<R: Record> Wal<R> {
     /// Retires all files that have the records so far. The caller then compacts the log up to [`Wal::retired_through`].
     pub fn retire_segments(&mut self) {
         self.retirement = Some(Retirement::Requested(self.last_index));
+    }
+
+    /// Removes the files that are kept for reuse. A start takes any dropped segment for one, also a retired one from a backup.
+    pub fn remove_spares(&mut self) {
+        self.compaction.remove(self.allocator.take_spares());
+    }
+
+    /// Removes the dropped segments among these files that somebody has put back while the log was open.
+    pub fn remove_restored(&mut self, files: &[FileInfo]) {
+        if self.compaction.is_removing() {
+            return;
+        }
+        let first = self.compaction.log_start().segment;
+        let segments = files
+            .iter()
+            .filter_map(|file| FileName::parse_segment(&file.name));
+        let restored: Vec<_> = segments
+            .filter(|&sequence| sequence < first && !self.allocator.may_reuse(sequence))
+            .collect();
+        self.compaction.remove(restored);
     }
 
     /// Whether the log needs a new file for a retirement.
@@ -58,7 +79,7 @@ impl<R: Record> Wal<R> {
             && (self.queue.is_empty() || self.last_batched >= last && !self.queue.has_truncation())
             && let Some(fresh) = self.allocator.retire()
         {
-            self.compaction.remove(self.allocator.take_spares());
+            self.remove_spares();
             self.retirement = Some(Retirement::Leaving(fresh));
         }
         // A segment belongs to the log only from its first batch on.

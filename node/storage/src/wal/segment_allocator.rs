@@ -230,6 +230,11 @@ impl SegmentAllocator {
         })
     }
 
+    /// Whether a dropped segment is a spare, or may be the one that a preallocation is renaming.
+    pub(crate) fn may_reuse(&self, sequence: u64) -> bool {
+        self.in_progress.is_some() || self.spares.contains_key(&sequence)
+    }
+
     /// Gives up the dropped segments that were kept for reuse. They must be removed.
     pub(crate) fn take_spares(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.spares).into_keys().collect()

@@ -113,6 +113,10 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
         let problem = "the cluster has dropped operations that were not delivered: give them up by a drop or a reset of the consumer";
         return degraded("OutOfRange", problem);
     }
+    if stalled == Some("CHUNK_DAMAGED") {
+        let message = "the leader has the next operations in a damaged chunk: see the condition HistoryIncomplete of the RaftCluster";
+        return ConditionState::new(DEGRADED, true, "ChunkDamaged", message);
+    }
     let Some((status, figures)) = report else {
         if consumer.spec.replicas == 0 {
             return ConditionState::unknown(

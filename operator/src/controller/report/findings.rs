@@ -81,6 +81,7 @@ fn shown_by(problem: Problem) -> ShownBy {
         | Problem::HistoryLost => ShownBy::HistoryIncomplete,
         Problem::ConsumerOutOfRange
         | Problem::ConsumerTooManyQueues
+        | Problem::ConsumerChunkDamaged
         | Problem::ConsumerNearRetention
         | Problem::ConsumerPaused
         | Problem::ConsumerWithoutWorkers

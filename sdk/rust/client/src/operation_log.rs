@@ -224,6 +224,18 @@ impl OperationLog {
         self.shared.status_of(replicator, timeout).await
     }
 
+    /// Asks a replicator to check every byte of its chunks, and returns its status at once. That scrub is over once
+    /// [`OperationLog::status_of`] reports as `finished` what this status has as `wanted`. Errors are not retried.
+    pub async fn request_scrub_of(
+        &self,
+        replicator: &Endpoint,
+        timeout: Duration,
+    ) -> Result<GetLogStatusResponse, Error> {
+        self.shared
+            .log_status(replicator, GetLogStatusRequest { scrub: true }, timeout)
+            .await
+    }
+
     /// Requests the hashes of a replicator's results from `from_index` on, for a [`ResultComparison`](crate::ResultComparison). Returns
     /// `None` from a replicator of an earlier version, whose results are unknown. Errors are not retried.
     pub async fn result_hashes_of(
@@ -312,7 +324,7 @@ impl OperationLog {
 fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
     Box::pin(async {
         let mut client = OperationLogClient::new(channel);
-        let status = client.get_log_status(GetLogStatusRequest {}).await.ok()?;
+        let status = client.get_log_status(GetLogStatusRequest::default()).await.ok()?;
         Some(status.get_ref().cluster_id).filter(|&cluster| cluster != 0)
     })
 }
@@ -349,7 +361,7 @@ impl Shared {
             let channel = self.channel(&replicator, self.options.connect_timeout).await?;
             // On this network, the reported address may belong to another host.
             let status = client(channel.clone())
-                .get_log_status(GetLogStatusRequest {})
+                .get_log_status(GetLogStatusRequest::default())
                 .await?;
             if status.get_ref().cluster_id != cluster {
                 return Err(Status::unavailable(format!(
@@ -383,10 +395,19 @@ impl Shared {
         replicator: &Endpoint,
         timeout: Duration,
     ) -> Result<GetLogStatusResponse, Error> {
+        self.log_status(replicator, GetLogStatusRequest::default(), timeout)
+            .await
+    }
+
+    async fn log_status(
+        &self,
+        replicator: &Endpoint,
+        message: GetLogStatusRequest,
+        timeout: Duration,
+    ) -> Result<GetLogStatusResponse, Error> {
         let request = async {
             let channel = self.channel(replicator, timeout).await?;
-            let status =
-                |mut client: LogClient| async move { client.get_log_status(GetLogStatusRequest {}).await };
+            let status = |mut client: LogClient| async move { client.get_log_status(message).await };
             Ok(self.call(channel, status).await?.into_inner())
         };
         self.call_once(replicator, timeout, request).await

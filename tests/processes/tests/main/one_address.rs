@@ -68,7 +68,7 @@ async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
     );
 
     let mut log = api::operation_log(port).send_compressed(Gzip);
-    let status = api::call(log.get_log_status(GetLogStatusRequest {})).await;
+    let status = api::call(log.get_log_status(GetLogStatusRequest::default())).await;
     let status = status.expect("the node has a status of the log");
     assert_eq!((status.node, status.commit_index), (1, 2));
     let beyond = ReadRequest {

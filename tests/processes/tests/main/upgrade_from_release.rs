@@ -466,7 +466,7 @@ async fn is_not_fed(cluster: &mut Cluster, node: u32, released: &Path) {
         .await;
     let status = api::call(
         api::operation_log(cluster.replicator_address(node))
-            .get_log_status(raftlog_proto::v1::GetLogStatusRequest {}),
+            .get_log_status(raftlog_proto::v1::GetLogStatusRequest::default()),
     )
     .await;
     assert_eq!(status.unwrap().commit_index, 0);

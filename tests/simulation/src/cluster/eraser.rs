@@ -175,6 +175,8 @@ impl Cluster {
         let own = replicator.erasure();
         if !self.has_healed() && self.one_in(3) {
             self.command_replicator(number, Event::EraseNow(self.invariants.erasures.last));
+            // A scrub must not take a chunk for outdated while a pass replaces it.
+            self.command_replicator(number, Event::Scrub);
         } else if own.erased_through < own.last {
             self.command_replicator(number, Event::EraseNow(own.last));
         }

@@ -427,7 +427,7 @@ impl Server {
                 }
             }
             (Found::Due { .. }, _) => world.coverage.count(Seen::DueCounted),
-            (Found::Count(_) | Found::Failed, _) => {}
+            (Found::Count(_) | Found::Damaged | Found::Failed, _) => {}
         }
         self.core.found(now, read, found);
     }

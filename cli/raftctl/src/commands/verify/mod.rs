@@ -1,8 +1,10 @@
-//! `verify`: checks that all replicators and nodes hold the same operations, and that state machines gave the same results.
+//! `verify`: checks that all replicators and nodes hold the same operations, that no chunk is damaged, and that state machines
+//! gave the same results.
 
 mod compare;
 mod report;
 mod results;
+mod scrub;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,6 +27,7 @@ use crate::{
 use compare::{Difference, Hashes, HeldRange, Outcome, Replica, compare, has_hash};
 use report::{At, DifferenceView, HashPair, NodeView, ReplicatorView, Report, Side};
 use results::Results;
+use scrub::ChunksView;
 
 /// The time that the replicators get to receive the operations that the nodes have committed.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -32,18 +35,26 @@ const LAG_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between requests for results, which are larger, while the replicators execute operations.
 const RESULTS_INTERVAL: Duration = Duration::from_millis(200);
+/// By default, a scrub gets this long. Scripts expect the command to end soon, however long the history is.
+const SCRUB_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// Time limit for the answer of each node and replicator
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     timeout: Duration,
+    /// Fail unless each replicator has scrubbed all its chunks, at 32 MiB/s, within this time [default: wait 30s, and say what is left]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    scrub_timeout: Option<Duration>,
+    /// Ask for no scrub, and report only the damage that the replicators know of
+    #[arg(long, conflicts_with = "scrub_timeout")]
+    no_scrub: bool,
 }
 
 /// Compares all replicas and prints a report. Fails unless all of them answered and agree.
 pub(crate) async fn run(common: &Common, arguments: &VerifyArgs) -> Result<(), Failure> {
     let bar = progress_bar();
-    let report = verify(common, arguments.timeout, &bar).await;
+    let report = verify(common, arguments, &bar).await;
     bar.finish_and_clear();
     let report = report?;
     Output::stdout().result(
@@ -52,7 +63,10 @@ pub(crate) async fn run(common: &Common, arguments: &VerifyArgs) -> Result<(), F
         || report.render(),
         || report.equal_up_to.to_string(),
     )?;
-    match report.problem() {
+    let unfinished = arguments
+        .scrub_timeout
+        .and_then(|_| report.chunks.iter().find_map(ChunksView::unchecked));
+    match report.problem().or(unfinished) {
         None => Ok(()),
         Some(problem) => Err(Failure::failed(problem)),
     }
@@ -67,7 +81,8 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result<Report, Failure> {
+async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> Result<Report, Failure> {
+    let timeout = arguments.timeout;
     bar.set_message("requesting the status of nodes and replicators");
     let options = Options {
         timeout,
@@ -121,7 +136,7 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
         }
     }
     let outcome = compare(&held, members, &mut lookup).await;
-    let nodes = compare_nodes(&client.endpoints(), &nodes, &statuses, &outcome, &lookup).await;
+    let node_views = compare_nodes(&client.endpoints(), &nodes, &statuses, &outcome, &lookup).await;
     let mut differences = Vec::new();
     for difference in &outcome.differences {
         differences.push(view(difference, &held, &statuses, &mut lookup).await);
@@ -151,12 +166,14 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
         problem: Some(problem),
         ..ReplicatorView::default()
     });
-    Ok(Report::new(
+    let report = Report::new(
         views.chain(missing).collect(),
-        nodes,
+        node_views,
         differences,
         Results(results),
-    ))
+    );
+    let wait = (!arguments.no_scrub).then_some(arguments.scrub_timeout.unwrap_or(SCRUB_WAIT));
+    Ok(report.with_chunks(lookup.chunks(&statuses, &nodes, wait).await))
 }
 
 /// The addresses of all nodes to compare. If the user gives the replicators too, a member that is known only from other members counts only

@@ -4,11 +4,12 @@ use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
 use super::results::Results;
+use super::scrub::{self, ChunksView};
 use crate::{attributes::Attributes, text};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
-    /// All replicators and nodes answered and agree, and the state machines gave equal results.
+    /// All replicators and nodes answered and agree, no chunk is known to be damaged, and the state machines gave equal results.
     pub(super) equal: bool,
     /// The lowest commit index among the replicators that agree.
     pub(super) equal_up_to: u64,
@@ -16,6 +17,7 @@ pub(super) struct Report {
     pub(super) nodes: Vec<NodeView>,
     pub(super) differences: Vec<DifferenceView>,
     pub(super) results: Results,
+    pub(super) chunks: Vec<ChunksView>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -157,7 +159,14 @@ impl Report {
             nodes,
             differences,
             results,
+            chunks: Vec::new(),
         }
+    }
+
+    pub(super) fn with_chunks(mut self, chunks: Vec<ChunksView>) -> Self {
+        self.equal &= chunks.iter().all(|view| view.damage().is_none());
+        self.chunks = chunks;
+        self
     }
 
     fn agreeing_up_to(&self, index: u64) -> usize {
@@ -211,6 +220,7 @@ impl Report {
                 node.node
             ));
         }
+        lines.extend(scrub::lines(&self.chunks));
         lines.extend(self.not_compared());
         lines.join("\n")
     }
@@ -251,6 +261,9 @@ impl Report {
                  member has, stop it and run raftctl member replace {number}",
                 node.endpoint, node.commit_index
             ));
+        }
+        if let Some(damage) = self.chunks.iter().find_map(ChunksView::damage) {
+            return Some(format!("{damage}: delete nothing, and see raftctl explain"));
         }
         // A replacement of the member would not help if the new rules are the cause.
         if let Some(changed) = self.flaws().next() {

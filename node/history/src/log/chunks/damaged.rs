@@ -1,4 +1,4 @@
-//! A chunk that cannot be read. It is never repaired from another member, because that could bring erased data back.
+//! A chunk that cannot be read. It counts as sound again once its file is put back.
 
 use raftlog_chunk::{Damage, Head};
 use raftlog_raft::ids::MemberId;
@@ -11,12 +11,11 @@ pub fn file_of(chunk: ChunkRange) -> FileName {
     FileName::chunk(chunk.first, chunk.last)
 }
 
-/// A chunk that is damaged, missing or foreign.
+/// A chunk that is damaged, missing, foreign or outdated.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and replace this one with \
-     'raftctl member replace NODE' and an empty replicator, if 'raftctl status' shows another member with the whole history",
-    file_of(*.chunk), .chunk.first, .chunk.last
+    "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and {}",
+    file_of(*.chunk), .chunk.first, .chunk.last, .problem.remedy()
 )]
 pub struct DamagedChunk {
     /// The chunk. Missing chunks that adjoin count as one.
@@ -40,6 +39,18 @@ pub(in crate::log) enum Problem {
     OtherHistory,
     #[error("it was damaged before this start, and is not checked again yet")]
     Remembered,
+    #[error("it is older than an erasure")]
+    Outdated,
+}
+
+impl Problem {
+    fn remedy(&self) -> &'static str {
+        if *self == Self::Outdated {
+            return "wait until this one has erased the data again, which 'raftctl erase status' shows";
+        }
+        "put the file back from a backup of this one, or replace this one with 'raftctl member replace NODE' and an empty replicator, \
+         if 'raftctl status' shows another member with the whole history"
+    }
 }
 
 impl From<DiskError> for Problem {

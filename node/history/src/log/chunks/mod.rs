@@ -1,7 +1,10 @@
-//! The files of sealed history: reads, verification and removal. A damaged chunk fails only the reads that need it.
+//! The files of sealed history: reads, replacement and removal. A damaged chunk fails only the reads that need it.
 
+mod checks;
 mod damaged;
+mod manifest;
 mod row;
+mod scrub_schedule;
 mod tables;
 mod verification;
 
@@ -13,44 +16,40 @@ use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_storage::{Disk, DiskError, Op, OpId, OpenError, Outcome};
 use replicate_log::{ChunkRange, Operation, OperationPosition};
 
-use super::durable_state::DurableState;
+use super::durable_state::{DurableState, Sealed};
 use super::request::Read;
-use damaged::check_whole;
+use checks::ChunkCheck;
 pub use damaged::{DamagedChunk, file_of};
 pub(super) use damaged::{Problem, check_head};
+pub(super) use manifest::{ChunkFingerprint, ErasureManifest};
 use row::Row;
 pub use row::StoredChunk;
 pub(super) use row::head_of;
+pub use scrub_schedule::ScrubSchedule;
 use tables::{Found, Part, Tables};
 use verification::Verification;
 
 /// The IDs of operations on chunks follow this number, which those of the segments never reach.
 const OPS_AFTER: u64 = 1 << 62;
-/// This many chunks are looked for at a time, in turn.
-const PROBES: usize = 16;
 
-/// The purpose of an operation in flight. Each read has one. There are at most [`PROBES`] probes, and one of each other kind.
+/// The purpose of an operation in flight. Each read and each check has one, and there is at most one of each other kind.
 #[derive(Debug)]
 enum Task {
     Read(Read, ChunkRange, Part),
-    Verify(StoredChunk),
-    /// Checks a chunk that has become readable again.
-    Recheck(ChunkRange),
-    /// Checks that the file exists.
-    Probe(ChunkRange),
+    Check(ChunkCheck),
+    StoreManifest,
     Remove,
     /// The chunk was replaced during this task, which has to begin again.
-    Outdated(Box<Task>),
+    Overtaken(Box<Task>),
 }
 
 impl Task {
     /// Whether the task depends on the contents of this chunk.
     fn reads(&self, chunk: ChunkRange) -> bool {
         match self {
-            Self::Read(_, own, _) | Self::Recheck(own) | Self::Verify(StoredChunk { range: own, .. }) => {
-                *own == chunk
-            }
-            Self::Probe(_) | Self::Remove | Self::Outdated(_) => false,
+            Self::Read(_, own, _) => *own == chunk,
+            Self::Check(check) => check.chunk() == Some(chunk),
+            Self::StoreManifest | Self::Remove | Self::Overtaken(_) => false,
         }
     }
 }
@@ -62,7 +61,11 @@ pub(super) type Finished = (Read, Result<Vec<Operation>, DamagedChunk>);
 pub(super) struct Chunks {
     pub(super) owner: MemberId,
     row: Row,
+    /// The last position in the row, if that has a chunk.
+    end: OperationPosition,
     tables: Tables,
+    pub(super) manifest: ErasureManifest,
+    pub(super) scrubs: ScrubSchedule,
     verification: Verification,
     damaged: BTreeMap<ChunkRange, Problem>,
     /// Damage that is yet to be logged.
@@ -77,6 +80,12 @@ pub(super) struct Chunks {
     last_op: u64,
     /// The last operation of the chunk that was probed last.
     probed: OperationIndex,
+    /// The damaged chunk that was rechecked last.
+    rechecked: Option<ChunkRange>,
+    /// A file of the last listing that overlaps the row without being in it.
+    pub(super) stray: Option<ChunkRange>,
+    /// Present while reads wait for an audit.
+    held_reads: Option<Vec<(Read, ChunkRange)>>,
 }
 
 impl Chunks {
@@ -87,12 +96,19 @@ impl Chunks {
     ) -> Result<Self, OpenError> {
         let row = Row::open(disk, owner, state)?;
         let missing: Vec<_> = row.iter().filter(|chunk| chunk.bytes == 0).collect();
+        let sealed = state.sealed.unwrap_or(Sealed::through(state.base));
+        // An erasure is sealed a moment before it counts as carried out.
+        let erased_through = if sealed.last_erasure <= sealed.last.index {
+            sealed.last_erasure
+        } else {
+            sealed.erased_through
+        };
         let mut chunks = Self {
             owner,
-            verification: state
-                .sealed
-                .map(|sealed| Verification::new(sealed, &row))
-                .unwrap_or_default(),
+            end: sealed.last,
+            manifest: ErasureManifest::load(disk, owner, erased_through),
+            scrubs: ScrubSchedule::default(),
+            verification: Verification::default(),
             row,
             tables: Tables::default(),
             damaged: BTreeMap::new(),
@@ -103,15 +119,83 @@ impl Chunks {
             ops: Vec::new(),
             last_op: OPS_AFTER,
             probed: OperationIndex(0),
+            rechecked: None,
+            stray: None,
+            held_reads: None,
         };
-        if let Some(chunk) = state.sealed.and_then(|sealed| chunks.row.find(sealed.damaged)) {
+        if let Some(chunk) = chunks.row.find(sealed.damaged) {
             chunks.damaged.insert(chunk.range, Problem::Remembered);
         }
         for chunk in missing {
             chunks.found_damaged(chunk.range, Problem::Missing);
         }
-        chunks.verify_next();
+        chunks.find_outdated(disk);
+        chunks.scrubs.request();
+        chunks.begin_scrub(sealed);
         Ok(chunks)
+    }
+
+    /// Opens only the files whose length differs from the manifest. Reads, probes and the scrub find any other outdated file.
+    fn find_outdated(&mut self, disk: &mut dyn Disk) {
+        let differs = |chunk: &StoredChunk| {
+            self.manifest
+                .get(chunk.range)
+                .is_some_and(|file| file.bytes != chunk.bytes)
+        };
+        let differing: Vec<_> = self.row.iter().filter(differs).map(|chunk| chunk.range).collect();
+        for chunk in differing {
+            if let Some(head) = head_of(disk, chunk)
+                && let Err(problem) = check_head(&head, self.owner, chunk).and(self.manifest.check(&head))
+            {
+                self.found_damaged(chunk, problem);
+            }
+        }
+    }
+
+    /// The operations from the oldest outdated chunk to the newest.
+    pub(super) fn outdated(&self) -> Option<ChunkRange> {
+        let outdated = self
+            .damaged
+            .iter()
+            .filter(|(_, problem)| **problem == Problem::Outdated);
+        outdated
+            .map(|(chunk, _)| *chunk)
+            .reduce(|older, newer| ChunkRange {
+                first: older.first,
+                last: newer.last,
+            })
+    }
+
+    pub(super) fn problem_of(&self, chunk: ChunkRange) -> Option<&Problem> {
+        self.damaged.get(&chunk)
+    }
+
+    /// The problems of the files that may have erased data, because they differ from those that erasures have left.
+    pub(super) fn problems_of_erased(&self) -> impl Iterator<Item = &Problem> {
+        let listed = self
+            .damaged
+            .iter()
+            .filter(|(chunk, _)| self.manifest.get(**chunk).is_some());
+        listed
+            .map(|(_, problem)| problem)
+            .filter(|problem| **problem != Problem::Missing)
+    }
+
+    pub(super) fn store_manifest_when_due(&mut self) {
+        if let Some(write) = self.manifest.next_write(self.owner) {
+            self.start(Task::StoreManifest, write);
+        }
+    }
+
+    /// Makes new reads wait until [`Chunks::release_reads`].
+    pub(super) fn hold_reads(&mut self) {
+        self.held_reads.get_or_insert_default();
+    }
+
+    pub(super) fn release_reads(&mut self) {
+        for (read, chunk) in self.held_reads.take().into_iter().flatten() {
+            self.read(read, chunk);
+        }
     }
 
     pub(super) fn row(&self) -> &Row {
@@ -136,8 +220,9 @@ impl Chunks {
     }
 
     /// Adds the next chunk, which is on disk.
-    pub(super) fn push(&mut self, chunk: StoredChunk) {
+    pub(super) fn push(&mut self, chunk: StoredChunk, end: OperationPosition) {
         self.row.push(chunk);
+        self.end = end;
     }
 
     /// The end of the last chunk up to `through` that later chunks of `keep_bytes` follow. The position there has to be read, so a damaged
@@ -157,6 +242,7 @@ impl Chunks {
         let is_removing = !self.removals.is_empty();
         while let Some(chunk) = self.row.pop_through(base) {
             self.damaged.remove(&chunk.range);
+            self.manifest.remove(chunk.range);
             self.removals.push_back(chunk.range);
         }
         if !is_removing {
@@ -174,12 +260,12 @@ impl Chunks {
 
     /// Holds back all reads of a chunk until [`Chunks::end_replacement`].
     pub(super) fn begin_replacement(&mut self, chunk: ChunkRange) {
-        let outdated: Vec<_> = self
+        let overtaken: Vec<_> = self
             .in_flight
             .extract_if(.., |_, task| task.reads(chunk))
             .collect();
-        for (id, task) in outdated {
-            self.in_flight.insert(id, Task::Outdated(Box::new(task)));
+        for (id, task) in overtaken {
+            self.in_flight.insert(id, Task::Overtaken(Box::new(task)));
         }
         self.replacement = Some((chunk, Vec::new()));
     }
@@ -199,33 +285,18 @@ impl Chunks {
     fn begin_again(&mut self, task: &Task) {
         match *task {
             Task::Read(read, chunk, _) => self.read(read, chunk),
-            Task::Verify(_) => self.verify_next(),
-            Task::Recheck(chunk) => self.recheck_if_unreadable(chunk),
-            Task::Probe(_) | Task::Remove | Task::Outdated(_) => unreachable!("only reads begin again"),
+            Task::Check(ChunkCheck::Scrub(_)) => self.continue_scrub(),
+            // A later tick repeats it.
+            Task::Check(_) => {}
+            Task::StoreManifest | Task::Remove | Task::Overtaken(_) => unreachable!("only reads begin again"),
         }
     }
 
     /// Begins a read in the chunk that has its first operation.
     pub(super) fn read(&mut self, read: Read, chunk: ChunkRange) {
-        self.read_part(read, chunk, self.tables.first_part(read));
-    }
-
-    /// Looks for the files of the next few chunks, because a deleted file would go unnoticed until someone reads it.
-    pub(super) fn probe(&mut self) {
-        if self.in_flight.values().any(|task| matches!(task, Task::Probe(_))) {
-            return;
-        }
-        let turn: Vec<_> = self.row.in_turn_after(self.probed).take(PROBES).collect();
-        for chunk in turn {
-            self.probed = chunk.last;
-            self.start(
-                Task::Probe(chunk),
-                Op::Read {
-                    file: file_of(chunk),
-                    offset: 0,
-                    length: 0,
-                },
-            );
+        match &mut self.held_reads {
+            Some(held) => held.push((read, chunk)),
+            None => self.read_part(read, chunk, self.tables.first_part(read)),
         }
     }
 
@@ -242,21 +313,9 @@ impl Chunks {
     ) -> Result<Option<Finished>, DiskError> {
         match self.in_flight.remove(&id).expect("the operation is in flight") {
             Task::Read(read, chunk, part) => return Ok(self.part_read(read, chunk, part, data_of(result))),
-            Task::Verify(chunk) => {
-                let checked = self.verification.check(self.owner, chunk, data_of(result));
-                self.checked(chunk.range, checked);
-                self.verify_next();
-            }
-            Task::Recheck(chunk) => {
-                let checked = data_of(result).and_then(|bytes| check_whole(&bytes, self.owner, chunk));
-                self.checked(chunk, checked.map(drop));
-            }
-            Task::Probe(chunk) => {
-                if let Err(Problem::Missing) = data_of(result) {
-                    self.checked(chunk, Err(Problem::Missing));
-                }
-            }
-            Task::Outdated(task) => self.begin_again(&task),
+            Task::Check(check) => self.check_done(check, result),
+            Task::StoreManifest => self.manifest.written(result)?,
+            Task::Overtaken(task) => self.begin_again(&task),
             Task::Remove => {
                 result?;
                 self.removals.pop_front();
@@ -289,7 +348,10 @@ impl Chunks {
         let found = match self.damaged.get(&chunk) {
             // Such a chunk is intact in itself, so the read would not notice.
             Some(Problem::OtherHistory) => Err(Problem::OtherHistory),
-            _ => data.and_then(|bytes| self.tables.take(read, self.owner, chunk, part, bytes)),
+            _ => data.and_then(|bytes| {
+                self.tables
+                    .take(read, self.owner, &self.manifest, chunk, part, bytes)
+            }),
         };
         match found {
             Ok(Found::Next(part)) => {
@@ -297,7 +359,10 @@ impl Chunks {
                 None
             }
             Ok(Found::Operations(operations)) => {
-                self.recheck_if_unreadable(chunk);
+                // A read can fail for a passing reason, such as too many open files, and that must not condemn the member.
+                if let Some(Problem::Unreadable(_)) = self.problem_of(chunk) {
+                    self.recheck(chunk);
+                }
                 Some((read, Ok(operations)))
             }
             Err(problem) => Some((read, Err(self.found_damaged(chunk, problem)))),
@@ -312,53 +377,31 @@ impl Chunks {
     pub(super) fn checked(&mut self, chunk: ChunkRange, verdict: Result<(), Problem>) {
         match verdict {
             Ok(()) => _ = self.damaged.remove(&chunk),
-            Err(_) if self.was_dropped(chunk) => {}
             Err(problem) => _ = self.found_damaged(chunk, problem),
-        }
-    }
-
-    /// A read can fail for a passing reason, such as too many open files, and that must not condemn the member.
-    fn recheck_if_unreadable(&mut self, chunk: ChunkRange) {
-        let was_unreadable = matches!(self.damaged.get(&chunk), Some(Problem::Unreadable(_)));
-        if was_unreadable
-            && !self
-                .in_flight
-                .values()
-                .any(|task| matches!(task, Task::Recheck(_)))
-        {
-            self.start(
-                Task::Recheck(chunk),
-                Op::Scan {
-                    file: file_of(chunk),
-                    offset: 0,
-                    length: self.length_of(chunk),
-                },
-            );
         }
     }
 
     /// Records damage until a check of the whole chunk passes.
     fn found_damaged(&mut self, chunk: ChunkRange, problem: Problem) -> DamagedChunk {
         let damaged = DamagedChunk { chunk, problem };
-        if let None | Some(Problem::Remembered) = self.damaged.insert(chunk, damaged.problem.clone()) {
+        // The chunk may have been dropped meanwhile, or was a gap that has been divided.
+        if !self.row.contains(chunk) {
+            return damaged;
+        }
+        let is_news = match self.damaged.insert(chunk, damaged.problem.clone()) {
+            None | Some(Problem::Remembered) => true,
+            Some(known) => known != Problem::Outdated && damaged.problem == Problem::Outdated,
+        };
+        if is_news {
+            // The tables in memory may be those of another file.
+            self.tables = Tables::default();
             self.findings.push(damaged.clone());
         }
-        damaged
-    }
-
-    fn verify_next(&mut self) {
-        if let Some(chunk) = self.verification.next(&self.row) {
-            let length = self.length_of(chunk.range);
-            let file = file_of(chunk.range);
-            self.start(
-                Task::Verify(chunk),
-                Op::Scan {
-                    file,
-                    offset: 0,
-                    length,
-                },
-            );
+        if is_news && damaged.problem == Problem::Outdated {
+            // The audit needs the length of that file.
+            self.list();
         }
+        damaged
     }
 
     fn remove_next(&mut self) {

@@ -1,10 +1,11 @@
 //! The list of chunks. Their names say which operations they hold, so a start opens none of them.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use raftlog_chunk::{HEAD_BYTES_MAX, Head};
 use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_storage::{Disk, FileName, Op, OpenError, Outcome};
+use raftlog_storage::{Disk, DiskError, FileInfo, FileName, Op, OpenError, Outcome};
 use replicate_log::ChunkRange;
 
 use super::damaged::file_of;
@@ -37,7 +38,7 @@ impl Row {
         let mut row = Self::default();
         let mut reached = state.base.index;
         let mut left_over = Vec::new();
-        for chunk in list(disk)? {
+        for chunk in chunks_among(list_files(disk)?) {
             let ChunkRange { first, last } = chunk.range;
             let was_dropped = last <= state.base.index;
             // A chunk is written only once the state with its predecessor is on disk.
@@ -51,11 +52,17 @@ impl Row {
                 row.push(chunk);
                 reached = last;
             } else {
+                // Of two files that overlap, the first may be the one from another directory.
+                let is_foreign = |previous: &StoredChunk| {
+                    first <= reached
+                        && head_of(disk, previous.range).is_some_and(|head| head.owner != owner.get())
+                };
+                let misfit = row.chunks.back().copied().filter(is_foreign).unwrap_or(chunk);
                 return Err(OpenError::Identity(format!(
                     "{}/{} does not fit the other files, whose chunks end with operation {sealed}: put back all files of one directory \
                      from one time, or move this file away",
                     disk.directory(),
-                    file_of(chunk.range)
+                    file_of(misfit.range)
                 )));
             }
         }
@@ -89,6 +96,51 @@ impl Row {
             self.bytes = self.bytes - self.chunks[at].bytes + bytes;
             self.chunks[at].bytes = bytes;
         }
+    }
+
+    /// The positions of the chunks that have any of these operations.
+    fn overlapping(&self, range: ChunkRange) -> Range<usize> {
+        let start = self
+            .chunks
+            .partition_point(|chunk| chunk.range.last < range.first);
+        let end = self
+            .chunks
+            .partition_point(|chunk| chunk.range.first <= range.last);
+        start..end
+    }
+
+    /// The chunks with these operations; none unless the row has them all.
+    pub(super) fn covering(&self, range: ChunkRange) -> Vec<ChunkRange> {
+        if self.find(range.first).is_none() || self.find(range.last).is_none() {
+            return Vec::new();
+        }
+        self.chunks
+            .range(self.overlapping(range))
+            .map(|chunk| chunk.range)
+            .collect()
+    }
+
+    /// Replaces the missing chunks that [cover](Self::covering) a file by that file and the gaps beside it. Returns these parts.
+    pub(super) fn insert_among_missing(&mut self, file: StoredChunk) -> Vec<ChunkRange> {
+        let replaced = self.overlapping(file.range);
+        let mut parts = Self::default();
+        parts.push_missing(self.chunks[replaced.start].range.first - 1, file.range.first - 1);
+        parts.push(file);
+        parts.push_missing(file.range.last, self.chunks[replaced.end - 1].range.last);
+        self.bytes -= self
+            .chunks
+            .drain(replaced.clone())
+            .map(|chunk| chunk.bytes)
+            .sum::<u64>();
+        self.bytes += file.bytes;
+        for (offset, part) in parts.iter().enumerate() {
+            self.chunks.insert(replaced.start + offset, part);
+        }
+        parts.iter().map(|part| part.range).collect()
+    }
+
+    pub(in crate::log) fn contains(&self, chunk: ChunkRange) -> bool {
+        self.find(chunk.first).is_some_and(|found| found.range == chunk)
     }
 
     /// Takes the oldest chunk, unless it has an operation after `index`.
@@ -125,12 +177,15 @@ impl Row {
     }
 }
 
-/// The files of chunks, in order.
-fn list(disk: &mut dyn Disk) -> Result<Vec<StoredChunk>, OpenError> {
-    let files = match disk.execute(&Op::List)? {
-        Outcome::Files(files) => files,
+pub(super) fn list_files(disk: &mut dyn Disk) -> Result<Vec<FileInfo>, DiskError> {
+    match disk.execute(&Op::List)? {
+        Outcome::Files(files) => Ok(files),
         other => unreachable!("expected files, not {other:?}"),
-    };
+    }
+}
+
+/// The files of chunks, in order.
+pub(super) fn chunks_among(files: Vec<FileInfo>) -> Vec<StoredChunk> {
     let mut chunks = Vec::new();
     for file in files {
         if let Some((first, last)) = FileName::parse_chunk(&file.name) {
@@ -141,7 +196,7 @@ fn list(disk: &mut dyn Disk) -> Result<Vec<StoredChunk>, OpenError> {
         }
     }
     chunks.sort_unstable_by_key(|chunk| chunk.range);
-    Ok(chunks)
+    chunks
 }
 
 /// The head of a chunk, if it can be read.

@@ -9,6 +9,7 @@ use raftlog_raft::ids::{MemberId, OperationIndex};
 use replicate_log::{ChunkRange, Operation};
 
 use super::damaged::{Problem, check_head};
+use super::manifest::ErasureManifest;
 use crate::log::request::Read;
 
 /// This many heads stay in memory, and as many pages. Together they take at most 4 MiB.
@@ -66,6 +67,7 @@ impl Tables {
         &mut self,
         read: Read,
         owner: MemberId,
+        manifest: &ErasureManifest,
         chunk: ChunkRange,
         part: Part,
         bytes: Bytes,
@@ -74,6 +76,7 @@ impl Tables {
             Part::Head => {
                 let head = Head::decode(&bytes)?;
                 check_head(&head, owner, chunk)?;
+                manifest.check(&head)?;
                 let page = head.page_of(read.first)?;
                 self.heads.insert(chunk.first, head);
                 Ok(Found::Next(Part::Page(page)))

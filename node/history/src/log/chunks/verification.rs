@@ -1,6 +1,7 @@
-//! Checks the chunks that a start has found, in the background. It goes from the newest to the oldest, because the state vouches for the
+//! The walk of one scrub, which checks every byte of the chunks. It goes from the newest to the oldest, because the state vouches for the
 //! end of the newest chunk, and each chunk for the end of its predecessor.
 
+use raftlog_chunk::Head;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use replicate_log::OperationPosition;
 
@@ -21,6 +22,8 @@ pub(super) struct Verification {
     /// See [`Sealed::unverified`].
     pub(super) bookmark: OperationPosition,
     bytes_since_bookmark: u64,
+    /// The walk has begun at the bookmark of an earlier process, and leaves out the newer chunks.
+    pub(super) is_resumed: bool,
 }
 
 impl Verification {
@@ -38,6 +41,7 @@ impl Verification {
             unverified_bytes: unverified.map(|chunk| chunk.bytes).sum(),
             bookmark: sealed.unverified,
             bytes_since_bookmark: 0,
+            is_resumed,
         }
     }
 
@@ -56,7 +60,7 @@ impl Verification {
         owner: MemberId,
         chunk: StoredChunk,
         bytes: Result<bytes::Bytes, Problem>,
-    ) -> Result<(), Problem> {
+    ) -> Result<Head, Problem> {
         let expected = self.expected.take();
         self.through = chunk.range.first - 1;
         // An erasure may have made the chunk longer.
@@ -71,6 +75,6 @@ impl Verification {
             self.bytes_since_bookmark = 0;
             self.bookmark = head.before;
         }
-        Ok(())
+        Ok(head)
     }
 }

@@ -3,12 +3,13 @@
 //! A *pass* handles all erasures that are in the log when it begins:
 //!
 //! 1. The log continues in a fresh segment.
-//! 2. Each chunk with a selected operation is replaced. Nothing is sealed meanwhile.
+//! 2. Each chunk with a selected operation is replaced, and the manifest records its new file. Nothing is sealed meanwhile.
 //! 3. The old segments are sealed, the erasures among them, and their files are removed.
 //! 4. The state records that the erasures are carried out.
 //!
 //! After a crash, the pass begins again, and finds the chunks that obey already.
 
+pub(crate) mod audit;
 mod pending;
 mod replacing;
 pub(crate) mod search;
@@ -21,6 +22,8 @@ use replicate_log::erasure::PENDING_MAX;
 use super::Log;
 use super::sealing::Sealing;
 use crate::effect::{Effects, LogEffect, LogNotice};
+pub(super) use audit::AUDIT_CHUNK;
+use audit::ErasureAudit;
 pub(super) use pending::Pending;
 pub(super) use replacing::ERASE_CHUNK;
 use replacing::Replacing;
@@ -44,6 +47,7 @@ pub(super) struct Erasures {
     pub(super) obeyed_on_arrival: OperationIndex,
     pass: Option<Pass>,
     is_blocked: bool,
+    pub(super) audit: Option<ErasureAudit>,
 }
 
 #[derive(Debug)]
@@ -65,6 +69,15 @@ impl Erasures {
             Some(Pass::Sealing(through)) => Some(through),
             _ => None,
         }
+    }
+
+    /// Passes have replaced all chunks for the erasures up to here.
+    fn replaced_through(&self) -> OperationIndex {
+        self.awaited().unwrap_or_default().max(self.erased_through)
+    }
+
+    pub(super) fn audit_lacks_space(&self) -> bool {
+        self.audit.as_ref().is_some_and(ErasureAudit::lacks_space)
     }
 
     /// The first erasure that must not be sealed yet.
@@ -114,6 +127,7 @@ impl Log {
             if index <= erasures.obeyed_on_arrival {
                 erasures.pending.forget_through(index);
                 erasures.erased_through = index;
+                self.chunks.manifest.advance(index);
             }
         }
     }
@@ -145,8 +159,17 @@ impl Log {
         }
     }
 
-    /// Begins or continues a pass.
+    /// Begins or continues a pass and an audit. Between two chunks of the audit, the pass goes first.
     pub(super) fn erase_when_due(&mut self, effects: &mut dyn Effects) {
+        self.continue_audited_chunk(effects);
+        self.continue_pass(effects);
+        self.audit_next_chunk(effects);
+    }
+
+    fn continue_pass(&mut self, effects: &mut dyn Effects) {
+        if self.erasures.is_blocked && self.chunks.last_damaged().is_none() {
+            self.erase_now(self.erasures.last);
+        }
         if let Some(through) = self.erasures.awaited() {
             let is_removed = self.wal.has_removed_retired();
             plant!(self.config.planted, ReplicatorKeepsSegments, let is_removed = true);
@@ -193,7 +216,12 @@ impl Log {
         let Some(through) = retired.filter(|through| *through <= self.writing.durable_commit()) else {
             return;
         };
-        if !matches!(self.sealing, Sealing::NotBegun | Sealing::Open(_)) {
+        let is_auditing = self
+            .erasures
+            .audit
+            .as_ref()
+            .is_some_and(ErasureAudit::is_within_chunk);
+        if is_auditing || !matches!(self.sealing, Sealing::NotBegun | Sealing::Open(_)) {
             return;
         }
         self.erasures.pass = Some(Pass::Replacing(Replacing::through(through)));

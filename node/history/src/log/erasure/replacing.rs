@@ -12,7 +12,7 @@ use replicate_log::ChunkRange;
 use super::{Erasures, Pass};
 use crate::effect::{Effects, LogEffect};
 use crate::log::Log;
-use crate::log::chunks::{Problem, data_of, file_of};
+use crate::log::chunks::{ChunkFingerprint, Problem, data_of, file_of};
 use crate::log::compression::{Compression, Work};
 
 /// ID of the operations that read and replace a chunk. It is next to [`STORE_CHUNK`](crate::log::sealing::STORE_CHUNK).
@@ -35,11 +35,13 @@ enum Step {
     NextChunk,
     Reading(ChunkRange),
     ToRewrite(ChunkRange, Bytes),
-    Rewriting,
+    /// It has the file that was read.
+    Rewriting(ChunkFingerprint),
     ToStore(ChunkRange, Bytes),
     Storing(ChunkRange, Bytes),
     /// The disk had no space for it.
     Held(ChunkRange, Bytes),
+    StoringManifest,
 }
 
 impl Replacing {
@@ -63,6 +65,9 @@ impl Erasures {
 
     /// The disk may have space again.
     pub(in crate::log) fn retry(&mut self) {
+        if let Some(audit) = &mut self.audit {
+            audit.retry();
+        }
         if let Some(Pass::Replacing(replacing)) = &mut self.pass
             && let Step::Held(chunk, bytes) = &replacing.step
         {
@@ -103,16 +108,15 @@ impl Log {
             }
             Step::ToRewrite(chunk, bytes) => {
                 let mask = Arc::clone(self.erasures.pending.mask());
-                let owner = self.chunks.owner;
+                let file = ChunkFingerprint::of_intact(&bytes);
                 effects.push(LogEffect::Compress(Compression(Work::Rewrite {
                     chunk,
-                    owner,
                     bytes,
                     mask,
                 })));
-                Step::Rewriting
+                Step::Rewriting(file)
             }
-            Step::ToStore(chunk, bytes) => {
+            Step::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
                 self.chunks.begin_replacement(chunk);
                 effects.push(LogEffect::Disk(
                     ERASE_CHUNK,
@@ -123,6 +127,7 @@ impl Log {
                 ));
                 Step::Storing(chunk, bytes)
             }
+            Step::StoringManifest => return self.seal_once_recorded(),
             waiting => waiting,
         };
         self.erasures.replacing().step = step;
@@ -136,11 +141,28 @@ impl Log {
         } = self.erasures.replacing();
         self.erasures.is_blocked = has_met_damage;
         if has_met_damage {
-            // Only the next request tries again.
+            // The next request tries again, and so does the repair of all chunks.
             self.erasures.wanted_through = OperationIndex(0);
             self.erasures.pass = None;
         } else {
-            self.erasures.pass = Some(Pass::Sealing(through));
+            self.chunks.manifest.advance(through);
+            self.seal_once_recorded();
+        }
+    }
+
+    /// Reads apply an erasure only until it is sealed. From then on, the manifest on disk has to keep older files out.
+    fn seal_once_recorded(&mut self) {
+        let replacing = self.erasures.replacing();
+        if !self.chunks.manifest.is_stored() {
+            replacing.step = Step::StoringManifest;
+            return;
+        }
+        let through = replacing.through;
+        self.erasures.pass = Some(Pass::Sealing(through));
+        if let Some(audit) = &mut self.erasures.audit {
+            for erasure in self.erasures.pending.through(through) {
+                audit.collect(erasure);
+            }
         }
     }
 
@@ -151,13 +173,21 @@ impl Log {
     ) -> Result<(), DiskError> {
         let replacing = self.erasures.replacing();
         match std::mem::take(&mut replacing.step) {
-            Step::Reading(chunk) => match data_of(result) {
-                Ok(bytes) => replacing.step = Step::ToRewrite(chunk, bytes),
-                Err(problem) => self.rewritten(chunk, Err(problem)),
-            },
+            Step::Reading(chunk) => {
+                // An outdated file would pass for current once it was rewritten, although it lacks earlier erasures.
+                let current =
+                    data_of(result).and_then(|bytes| self.chunks.current_head(chunk, &bytes).map(|_| bytes));
+                match current {
+                    Ok(bytes) => replacing.step = Step::ToRewrite(chunk, bytes),
+                    Err(problem) => self.rewritten(chunk, Err(problem)),
+                }
+            }
             Step::Storing(chunk, bytes) => {
                 self.chunks
                     .end_replacement(result.is_ok().then_some(bytes.len() as u64));
+                if result.is_ok() {
+                    self.chunks.manifest.insert(ChunkFingerprint::of_intact(&bytes));
+                }
                 plant!(self.config.planted, FullDiskSkipsChunk, return Ok(()));
                 self.lacks_space_for_chunk = result.is_err();
                 match result {
@@ -176,11 +206,15 @@ impl Log {
     /// Takes the new bytes of a chunk, or `None` if it obeys already.
     pub(in crate::log) fn rewritten(&mut self, chunk: ChunkRange, result: Result<Option<Bytes>, Problem>) {
         let replacing = self.erasures.replacing();
-        replacing.step = Step::NextChunk;
-        match result {
-            Ok(Some(bytes)) => replacing.step = Step::ToStore(chunk, bytes),
-            Ok(None) => {}
-            Err(problem) => {
+        match (std::mem::take(&mut replacing.step), result) {
+            (_, Ok(Some(bytes))) => {
+                self.chunks.manifest.announce(ChunkFingerprint::of_intact(&bytes));
+                replacing.step = Step::ToStore(chunk, bytes);
+            }
+            // This pass may have replaced it before a crash.
+            (Step::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
+            (_, Ok(None)) => unreachable!("a pass waits for its rewrite"),
+            (_, Err(problem)) => {
                 replacing.has_met_damage = true;
                 self.chunks.checked(chunk, Err(problem));
             }

@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::Log;
 use super::chain::TimedPosition;
-use super::chunks::{DamagedChunk, StoredChunk};
+use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
 use super::compression::NewChunk;
 use super::durable_state::{DurableState, Sealed};
 use super::record::OperationRecord;
@@ -188,6 +188,9 @@ impl DirectoryWriter {
         cluster: ClusterId,
     ) -> Result<(), OfflineError> {
         retain_all::remember(disk)?;
+        if self.last_erasure > OperationIndex(0) {
+            disk.execute(&ErasureManifest::store_empty(self.owner, self.last_erasure))?;
+        }
         let state = self.state(cluster);
         self.finish_with(disk, node, &state)
     }

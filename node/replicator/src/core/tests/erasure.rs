@@ -10,7 +10,7 @@ use super::sealing::{assert_readable, chunk, events, put, sealed};
 use crate::core::{Effect, Event, Operation, Parent, StartAction};
 
 /// Commits an erasure of the operation with this index, and turns that into a stub in `log`.
-fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
+pub(super) fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
     let last = log.last().unwrap().position();
     let erasure = Erasure {
         indexes: [index].into(),
@@ -31,12 +31,12 @@ fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
 }
 
 /// Runs a pass, and returns the chunks that it replaces.
-fn pass(rig: &mut Rig) -> Vec<FileName> {
+pub(super) fn pass(rig: &mut Rig) -> Vec<FileName> {
     rig.handle(Event::EraseNow(rig.core.erasure().last));
     let mut written = Vec::new();
     loop {
         if let Some((_, Op::Replace { file, .. })) = rig.disk_queue.front()
-            && *file != FileName::named("log-start")
+            && FileName::parse_chunk(&file.to_string()).is_some()
         {
             written.push(*file);
         }

@@ -96,8 +96,8 @@ pub(super) struct Rig {
     pub(super) random: ChaCha8Rng,
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
-    /// It runs once the disk is idle.
-    compression: Option<raftlog_replicator_log::Compression>,
+    /// They run once the disk is idle.
+    compressions: VecDeque<raftlog_replicator_log::Compression>,
     search: Option<raftlog_replicator_log::Search>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<Operation>>,
@@ -143,7 +143,7 @@ impl Rig {
             disk,
             random,
             disk_queue: VecDeque::new(),
-            compression: None,
+            compressions: VecDeque::new(),
             search: None,
             runs: VecDeque::new(),
             given: 0,
@@ -203,7 +203,7 @@ impl Rig {
                     self.revoked = true;
                 }
                 Effect::Search(search) => self.search = Some(search),
-                Effect::Compress(work) => self.compression = Some(work),
+                Effect::Compress(work) => self.compressions.push_back(work),
                 Effect::WakeIn(_) => {
                     assert!(!self.wake, "one wake at a time");
                     self.wake = true;
@@ -245,7 +245,7 @@ impl Rig {
 
     /// Completes the compression. Returns whether there was any.
     pub(super) fn compression_step(&mut self) -> bool {
-        let Some(work) = self.compression.take() else {
+        let Some(work) = self.compressions.pop_front() else {
             return false;
         };
         self.handle(Event::Compressed(work.run()));
@@ -370,7 +370,7 @@ impl Rig {
     /// Kills the process and restarts it on the same disk. Pending disk operations may have been carried out
     /// in part. After a power failure, only fsynced data is certain to exist.
     pub(super) fn restart(&mut self, power_failure: bool) {
-        self.compression = None;
+        self.compressions.clear();
         self.search = None;
         let under_way: Vec<Op> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
         if power_failure {

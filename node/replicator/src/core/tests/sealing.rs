@@ -9,6 +9,7 @@ use rand::RngExt as _;
 use replicate_log::{CopiedOperations, KeptHistory};
 
 use super::rig::{NODE, Rig, fatal, follows_at};
+use super::scrubs::tick;
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{
     Config, Effect, Event, FetchId, Operation, OperationPosition, Replicator, StartAction, StreamId,
@@ -291,8 +292,7 @@ fn a_deleted_chunk_is_noticed_and_reported_until_a_check_has_passed() {
     let mut rig = sealed(&events("order", 30), 1);
     let intact = rig.disk.content(chunk(21, 30)).unwrap().to_vec();
     rig.disk.remove(chunk(21, 30));
-    rig.handle(Event::FreeSpace { bytes: 1 << 30 });
-    rig.settle();
+    tick(&mut rig, 0);
     assert!(kept(&rig).damaged.is_some());
     put(&mut rig, chunk(21, 30), &intact);
     rig.restart_after_power_failure();

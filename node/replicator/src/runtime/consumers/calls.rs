@@ -27,6 +27,8 @@ const START_WAIT: Duration = Duration::from_secs(8);
 const SCRAPE_WAIT: Duration = Duration::from_secs(2);
 const START_LOOKUP_FAILED: Refusal =
     Refusal::Busy("the operation to start with cannot be looked up now: try again");
+const START_DAMAGED: Refusal =
+    Refusal::Busy("the search for the operation to start with needs a damaged chunk: see 'raftctl explain'");
 
 impl ConsumerRuntime {
     /// Answers a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
@@ -145,6 +147,7 @@ impl ConsumerRuntime {
                 from: first - 1,
                 first,
             }),
+            Err(Missing::Damaged) => Err(START_DAMAGED),
             Err(Missing::Failed) => Err(START_LOOKUP_FAILED),
         }
     }
@@ -154,6 +157,7 @@ impl ConsumerRuntime {
         match self.history.find(index).await {
             Ok(()) => Ok(index),
             Err(Missing::Gone { first }) => Err(Refusal::NotKept(first)),
+            Err(Missing::Damaged) => Err(START_DAMAGED),
             Err(Missing::Failed) => Err(START_LOOKUP_FAILED),
         }
     }

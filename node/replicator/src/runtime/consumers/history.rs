@@ -52,6 +52,8 @@ pub(in crate::runtime) struct History {
 pub(super) enum Missing {
     /// The start of its range is not kept, but the operations from `first` on are.
     Gone { first: OperationIndex },
+    /// It needs a damaged chunk.
+    Damaged,
     /// The read has failed for now, and may succeed later.
     Failed,
 }
@@ -60,6 +62,7 @@ impl From<ReadError> for Missing {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Dropped { first, .. } => Self::Gone { first },
+            ReadError::Damaged(_) => Self::Damaged,
             _ => Self::Failed,
         }
     }
@@ -140,6 +143,7 @@ impl History {
         };
         found.unwrap_or_else(|missing| match missing {
             Missing::Gone { first } => Found::Gone { first },
+            Missing::Damaged => Found::Damaged,
             Missing::Failed => Found::Failed,
         })
     }
@@ -192,7 +196,7 @@ impl History {
             Ok(part) if is_since && part.through == question.to && question.to < asked => Some(behind),
             Ok(part) => Some(Outcome::Part(part.encode())),
             Err(Missing::Gone { first }) => Some(Outcome::FirstIndex(first.0)),
-            Err(Missing::Failed) => None,
+            Err(Missing::Damaged | Missing::Failed) => None,
         };
         Some(HistoryAnswer { outcome })
     }

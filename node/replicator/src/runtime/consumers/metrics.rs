@@ -64,7 +64,7 @@ raftlog_metrics::declare! {
         waiting_pulls: Family<Labels<1>, Gauge> = "raftlog_consumer_waiting_pulls",
         /// On the leader, by consumer: time since the last pull, or since this leader serves the consumer; 0 while a pull waits
         last_pull_age: Family<Labels<1>, Fraction> = "raftlog_consumer_last_pull_age_seconds",
-        /// On the leader, by consumer: 1 while it is stalled, by reason `OUT_OF_RANGE` or `TOO_MANY_QUEUES`
+        /// On the leader, by consumer: 1 while it is stalled, by reason `OUT_OF_RANGE`, `CHUNK_DAMAGED` or `TOO_MANY_QUEUES`
         stalled: Family<Labels<2>, Gauge> = "raftlog_consumer_stalled",
         /// On the leader, by consumer: how near its oldest pending or scheduled operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 with `--retain-all`
         retention_used: Family<Labels<1>, Fraction> = "raftlog_consumer_retention_used_ratio",
@@ -166,6 +166,8 @@ impl PerConsumer {
             let is_stalled = status.map(|it| i64::from(it.stalled() == stall));
             set(&self.stalled, &with("reason", reason), is_stalled);
         }
+        let meets_damage = status.map(|it| i64::from(it.chunk_damaged));
+        set(&self.stalled, &with("reason", "CHUNK_DAMAGED"), meets_damage);
     }
 }
 

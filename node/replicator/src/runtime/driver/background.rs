@@ -1,11 +1,12 @@
-//! The work that the core leaves to other tasks: compression, and the searches and the timer of erasures.
+//! The work that the core leaves to other tasks: compression, the searches of erasures, and the timers of erasures and chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_process::clock;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::reader::OperationReader;
-use raftlog_replicator_log::{Compression, Search};
+use raftlog_replicator_log::{CHUNK_CHECK_INTERVAL, Compression, Search};
 use replicate_log::ErasureProgress;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -26,11 +27,20 @@ pub(in crate::runtime) struct Background {
 
 impl Background {
     pub(in crate::runtime) fn new(reader: Arc<OperationReader>) -> Self {
-        Self {
+        let mut background = Self {
             reader,
             tasks: JoinSet::new(),
             has_timer: false,
-        }
+        };
+        background.check_chunks_in(Duration::ZERO);
+        background
+    }
+
+    fn check_chunks_in(&mut self, delay: Duration) {
+        self.tasks.spawn(async move {
+            sleep(delay).await;
+            Ok(Event::CheckChunks(clock::wall()))
+        });
     }
 
     pub(super) fn compress(&mut self, work: Compression) {
@@ -72,8 +82,10 @@ impl Background {
     /// The result of the next task; `None` if none runs. This may be cancelled.
     pub(super) async fn next(&mut self) -> Option<Result<Event, JoinError>> {
         let event = self.tasks.join_next().await?.flatten();
-        if let Ok(Event::EraseNow(_)) = event {
-            self.has_timer = false;
+        match event {
+            Ok(Event::EraseNow(_)) => self.has_timer = false,
+            Ok(Event::CheckChunks(_)) => self.check_chunks_in(CHUNK_CHECK_INTERVAL),
+            _ => {}
         }
         Some(event)
     }

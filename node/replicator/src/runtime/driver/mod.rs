@@ -79,6 +79,8 @@ pub(super) struct Driver {
     progress: Option<(StreamId, Progress)>,
     fetches: BTreeMap<FetchId, oneshot::Sender<Fetched>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
+    /// The calls that wait for a listing of the chunks.
+    listings: Vec<oneshot::Sender<()>>,
     last_id: u64,
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
@@ -120,6 +122,7 @@ impl Driver {
             progress: None,
             fetches: BTreeMap::new(),
             read_indexes: BTreeMap::new(),
+            listings: Vec::new(),
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
@@ -289,6 +292,15 @@ impl Driver {
                 self.core.handle(Event::ReadIndex { id });
             }
             Request::EraseNow(erasure) => self.core.handle(Event::EraseNow(erasure)),
+            Request::Scrub { answer } => {
+                self.core.handle(Event::Scrub);
+                let _ = answer.send(self.core.status().scrubs);
+            }
+            Request::ListChunks { done } => {
+                self.listings.retain(|call| !call.is_closed());
+                self.listings.push(done);
+                self.core.handle(Event::ListChunks);
+            }
             Request::ListParked {
                 selection,
                 after,
@@ -389,6 +401,11 @@ impl Driver {
         self.answer_results();
         self.show_stream_to_consumers();
         self.publish();
+        if !self.listings.is_empty() && !self.core.is_listing_chunks() {
+            for call in self.listings.drain(..) {
+                let _ = call.send(());
+            }
+        }
     }
 
     fn act(&mut self, effect: Effect) {

@@ -26,7 +26,11 @@ pub(super) fn log(notice: &Notice) {
         Notice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => warn!(index = last.0, "{notice}"),
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
         Notice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
-        Notice::Log(LogNotice::DiskFull { full: true, .. } | LogNotice::PromiseHolds { .. }) => {
+        Notice::Log(
+            LogNotice::DiskFull { full: true, .. }
+            | LogNotice::PromiseHolds { .. }
+            | LogNotice::ErasesAgain { .. },
+        ) => {
             warn!("{notice}");
         }
         Notice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),

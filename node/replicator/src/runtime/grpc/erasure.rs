@@ -5,6 +5,7 @@ use std::path::Path;
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::has_dead_letters;
+use raftlog_replicator_log::AuditStatus;
 use raftlog_replicator_log::committed::{CommittedLog, ReadError};
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
@@ -72,6 +73,7 @@ pub(super) async fn progress(
     let directory = shared.data_dir.clone();
     let left_over = tokio::task::spawn_blocking(move || copies_out_of_reach(&directory)).await;
     let left_over = left_over.map_err(|_| wire::stopping())?;
+    shared.handle.list_chunks().await.map_err(|_| wire::stopping())?;
     let status = shared.handle.status();
     let (state, message) = match left_over {
         Some(why) => (ErasureState::Blocked, why),
@@ -106,8 +108,12 @@ fn judge(index: OperationIndex, status: &crate::core::Status) -> (ErasureState, 
     let pending = |why: &str| (ErasureState::Pending, why.to_owned());
     if status.parked.operations > 0 {
         blocked("its executor has copies of parked operations: retry or drop those in 'raftctl parked list'")
-    } else if index <= status.erasure.erased_through {
+    } else if index <= status.erasure.erased_through && status.audit == AuditStatus::Passed {
         (ErasureState::Done, String::new())
+    } else if let AuditStatus::StrayFile(file) = status.audit {
+        blocked(&format!(
+            "its replicator's file {file} is no part of the history, and may have the data: delete it"
+        ))
     } else if !status.retain_all {
         blocked("its replicator runs without --retain-all: start it with that flag")
     } else if status.chunks_to_erase > 0 {
@@ -115,8 +121,12 @@ fn judge(index: OperationIndex, status: &crate::core::Status) -> (ErasureState, 
             "its replicator has {} chunks left to rewrite",
             status.chunks_to_erase
         ))
-    } else if status.erasure.is_blocked {
-        blocked("a damaged chunk may have the data: replace the member, as 'raftctl explain' says")
+    } else if status.audit == AuditStatus::Running && !status.disk_full {
+        pending("its replicator checks its chunks for erased data, and erases them again")
+    } else if status.erasure.is_blocked || status.audit == AuditStatus::Blocked {
+        blocked(
+            "a damaged chunk may have the data: put it back or replace the member, as 'raftctl explain' says",
+        )
     } else if status.disk_full {
         pending("its replicator's disk is full: make room")
     } else if status.commit.index < index {

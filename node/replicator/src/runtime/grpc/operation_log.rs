@@ -266,7 +266,10 @@ impl OperationLog for OperationLogService {
         mut request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
         let (_, sight) = check(&mut request, |client, _| Ok(client.sight()))?;
-        let status = self.handle.status();
+        let mut status = self.handle.status();
+        if request.get_ref().scrub && sight == Sight::Full {
+            status.scrubs = self.handle.request_scrub().await.map_err(|_| wire::stopping())?;
+        }
         let disconnected = self.handle.disconnected();
         let dropped = *self.handle.dropped().borrow();
         let mut status = wire::log_status(&status, dropped, disconnected);

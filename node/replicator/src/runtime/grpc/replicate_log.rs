@@ -20,6 +20,7 @@ use raftlog_proto::v1::{
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::Wanted;
+use raftlog_replicator_log::AuditStatus;
 use raftlog_replicator_log::committed::CommittedLog;
 use replicate_log::relayed::{BEFORE_START, UNCHECKED};
 use replicate_log::{
@@ -70,10 +71,12 @@ impl ReplicatorService {
     async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryPart, Status> {
         let first = OperationIndex(question.from_index);
         let last = OperationIndex(question.to_index);
-        // It is read first, so that the operations obey every erasure up to it.
+        // Both are read first, so that they hold for the operations.
         let commit = *self.shared.handle.commit().borrow();
+        let audit = self.shared.handle.status().audit;
         let operations = CommittedLog::fetch(&self.shared.handle, first, last, COPIED_BYTES_MAX).await?;
-        let copied = CopiedOperations::new(&operations, commit);
+        let mut copied = CopiedOperations::new(&operations, commit);
+        copied.is_audited = audit == AuditStatus::Passed;
         Ok(HistoryPart {
             through_index: copied.last.0,
             copied: Some(copied.into()),

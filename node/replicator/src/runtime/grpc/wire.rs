@@ -6,6 +6,7 @@ use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
+use raftlog_replicator_log::AuditStatus;
 use raftlog_replicator_log::committed::ReadError;
 use replicate_log::Malformed;
 use replicate_log::relayed::OUTSIDE_PREFIXES;
@@ -34,6 +35,18 @@ pub(in crate::runtime) fn log_status(
         dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
         attributes_from: status.attributes_from.0,
+        scrub: status
+            .history
+            .map(v1::KeptHistory::from)
+            .map(|kept| v1::ScrubStatus {
+                finished: status.scrubs.finished,
+                finished_time_micros: kept.scrub_time_micros,
+                wanted: status.scrubs.wanted,
+                remaining_bytes: kept.unverified_bytes,
+                damaged_first: kept.damaged_first,
+                damaged_last: kept.damaged_last,
+                audit_pending: status.audit != AuditStatus::Passed,
+            }),
     }
 }
 

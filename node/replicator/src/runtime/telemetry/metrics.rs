@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::{ExecuteOn, ExecutorKind};
+use raftlog_replicator_log::AuditStatus;
 
 use crate::core::Status;
 
@@ -69,8 +70,12 @@ raftlog_metrics::declare! {
         history_cut_short: Gauge = "raft_replicator_history_cut_short",
         /// 1 with `--retain-all`
         retain_all: Gauge = "raftlog_replicator_retain_all",
-        /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
+        /// With `--retain-all`: bytes of chunks and segments that the running scrub has yet to check
         unverified_bytes: Gauge = "raftlog_replicator_log_unverified_bytes",
+        /// With `--retain-all`: Unix time at which the last scrub has finished; 0 until the first after a start
+        scrubbed_at: Gauge = "raftlog_replicator_scrub_timestamp_seconds",
+        /// 1 while chunks may have data that were erased before, as after a file was put back from a backup
+        erasure_audit: Gauge = "raftlog_replicator_erasure_audit_pending",
         /// Size of the chunks, which hold the sealed history
         chunk_bytes: Gauge = "raftlog_replicator_chunk_bytes",
         /// With `--retain-all`: last operation index in a chunk
@@ -136,6 +141,10 @@ impl Metrics {
         self.retain_all.set(i64::from(status.retain_all));
         self.unverified_bytes.set(number(status.unverified_bytes));
         let history = status.history.unwrap_or_default();
+        let scrubbed_at = history.scrubbed_at.unwrap_or_default();
+        self.scrubbed_at.set(number(scrubbed_at.since_1970().as_secs()));
+        self.erasure_audit
+            .set(i64::from(status.audit != AuditStatus::Passed));
         self.chunk_bytes.set(number(status.chunk_bytes));
         self.sealed.set(number(history.sealed_through.0));
         self.chunk_damaged.set(i64::from(history.damaged.is_some()));

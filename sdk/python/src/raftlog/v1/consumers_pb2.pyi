@@ -419,6 +419,7 @@ class ConsumerStatus(_message.Message):
     NEXT_DUE_TIME_MICROS_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
     REQUESTED_DELAY_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    CHUNK_DAMAGED_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     """Operations up to this index are done, except those that are left in open queues."""
     pending: _builtins.int
@@ -465,6 +466,8 @@ class ConsumerStatus(_message.Message):
     paused: _builtins.bool
     requested_delay_milliseconds: _builtins.int
     """The shorter delay that an update has asked for, and that applies once the workers with a longer one have gone."""
+    chunk_damaged: _builtins.bool
+    """The consumer or one of its queues is stalled, because the leader has the next operations in a damaged chunk."""
     def __init__(
         self,
         *,
@@ -490,10 +493,11 @@ class ConsumerStatus(_message.Message):
         next_due_time_micros: _builtins.int = ...,
         paused: _builtins.bool = ...,
         requested_delay_milliseconds: _builtins.int | None = ...,
+        chunk_damaged: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "pending", b"pending", "pending_unparked", b"pending_unparked", "requested_delay_milliseconds", b"requested_delay_milliseconds", "scheduled", b"scheduled"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_due_time_micros", b"next_due_time_micros", "next_kept_index", b"next_kept_index", "next_scheduled_index", b"next_scheduled_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "paused", b"paused", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "requested_delay_milliseconds", b"requested_delay_milliseconds", "retention_used", b"retention_used", "scheduled", b"scheduled", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "_requested_delay_milliseconds", b"_requested_delay_milliseconds", "_scheduled", b"_scheduled", "chunk_damaged", b"chunk_damaged", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_due_time_micros", b"next_due_time_micros", "next_kept_index", b"next_kept_index", "next_scheduled_index", b"next_scheduled_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "paused", b"paused", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "requested_delay_milliseconds", b"requested_delay_milliseconds", "retention_used", b"retention_used", "scheduled", b"scheduled", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__pending: _TypeAlias = _typing.Literal["pending"]  # noqa: Y015
     _WhichOneofArgType__pending: _TypeAlias = _typing.Literal["_pending", b"_pending"]  # noqa: Y015

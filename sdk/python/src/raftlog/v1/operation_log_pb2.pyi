@@ -418,16 +418,67 @@ Global___ListedSubject: _TypeAlias = ListedSubject  # noqa: Y015
 class GetLogStatusRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    SCRUB_FIELD_NUMBER: _builtins.int
+    scrub: _builtins.bool
+    """Ask for a scrub, which begins now or after the one that runs. The call does not wait for it. Ignored for a client that is limited to
+    prefixes.
+    """
     def __init__(
         self,
+        *,
+        scrub: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["scrub", b"scrub"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetLogStatusRequest: _TypeAlias = GetLogStatusRequest  # noqa: Y015
+
+@_typing.final
+class ScrubStatus(_message.Message):
+    """A scrub checks every byte of a replicator's chunks, at a limited rate. The scrubs of a process count from 1."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FINISHED_FIELD_NUMBER: _builtins.int
+    FINISHED_TIME_MICROS_FIELD_NUMBER: _builtins.int
+    WANTED_FIELD_NUMBER: _builtins.int
+    REMAINING_BYTES_FIELD_NUMBER: _builtins.int
+    DAMAGED_FIRST_FIELD_NUMBER: _builtins.int
+    DAMAGED_LAST_FIELD_NUMBER: _builtins.int
+    AUDIT_PENDING_FIELD_NUMBER: _builtins.int
+    finished: _builtins.int
+    """The last scrub that has finished, and when, as Unix time in microseconds. Both are 0 until there is one."""
+    finished_time_micros: _builtins.int
+    wanted: _builtins.int
+    """The last scrub that was asked for, also by this call."""
+    remaining_bytes: _builtins.int
+    """The size of the files that the running scrub has yet to check."""
+    damaged_first: _builtins.int
+    """The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none."""
+    damaged_last: _builtins.int
+    audit_pending: _builtins.bool
+    """The replicator has yet to rule out that a chunk is from before an erasure."""
+    def __init__(
+        self,
+        *,
+        finished: _builtins.int = ...,
+        finished_time_micros: _builtins.int = ...,
+        wanted: _builtins.int = ...,
+        remaining_bytes: _builtins.int = ...,
+        damaged_first: _builtins.int = ...,
+        damaged_last: _builtins.int = ...,
+        audit_pending: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["audit_pending", b"audit_pending", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "finished", b"finished", "finished_time_micros", b"finished_time_micros", "remaining_bytes", b"remaining_bytes", "wanted", b"wanted"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScrubStatus: _TypeAlias = ScrubStatus  # noqa: Y015
 
 @_typing.final
 class GetLogStatusResponse(_message.Message):
@@ -446,6 +497,7 @@ class GetLogStatusResponse(_message.Message):
     DROPPED_ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
+    SCRUB_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 until a node has connected to the replicator."""
     node: _builtins.int
@@ -471,6 +523,10 @@ class GetLogStatusResponse(_message.Message):
     """The replicator drops no operation (--retain-all)."""
     feature_level_max: _builtins.int
     """The highest feature level that the replicator supports; 0 stands for 1."""
+    @_builtins.property
+    def scrub(self) -> Global___ScrubStatus:
+        """Absent unless the replicator keeps the history in chunks, and from replicators that do not scrub."""
+
     def __init__(
         self,
         *,
@@ -487,10 +543,11 @@ class GetLogStatusResponse(_message.Message):
         dropped_attributes_hash: _builtins.int = ...,
         retain_all: _builtins.bool = ...,
         feature_level_max: _builtins.int = ...,
+        scrub: Global___ScrubStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["scrub", b"scrub"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_from", b"attributes_from", "cluster_id", b"cluster_id", "commit_attributes_hash", b"commit_attributes_hash", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "disconnected_milliseconds", b"disconnected_milliseconds", "dropped_attributes_hash", b"dropped_attributes_hash", "dropped_hash", b"dropped_hash", "dropped_index", b"dropped_index", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "node", b"node", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_from", b"attributes_from", "cluster_id", b"cluster_id", "commit_attributes_hash", b"commit_attributes_hash", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "disconnected_milliseconds", b"disconnected_milliseconds", "dropped_attributes_hash", b"dropped_attributes_hash", "dropped_hash", b"dropped_hash", "dropped_index", b"dropped_index", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "node", b"node", "retain_all", b"retain_all", "scrub", b"scrub"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -288,6 +288,7 @@ class CopiedOperations(_message.Message):
     SOURCE_COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     MORE_FOLLOW_FIELD_NUMBER: _builtins.int
+    AUDITED_FIELD_NUMBER: _builtins.int
     first_index: _builtins.int
     last_index: _builtins.int
     source_commit_index: _builtins.int
@@ -296,6 +297,8 @@ class CopiedOperations(_message.Message):
     """Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian."""
     more_follow: _builtins.bool
     """Set by the node of the receiver if the copy continues. The receiver then commits only whole submissions."""
+    audited: _builtins.bool
+    """The source knows that none of its chunks is from before an erasure. Otherwise the receiver applies all erasures again."""
     def __init__(
         self,
         *,
@@ -304,10 +307,11 @@ class CopiedOperations(_message.Message):
         source_commit_index: _builtins.int = ...,
         records: _builtins.bytes = ...,
         more_follow: _builtins.bool = ...,
+        audited: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["audited", b"audited", "first_index", b"first_index", "last_index", b"last_index", "more_follow", b"more_follow", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

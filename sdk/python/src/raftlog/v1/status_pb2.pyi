@@ -503,6 +503,7 @@ class KeptHistory(_message.Message):
     ERASED_THROUGH_FIELD_NUMBER: _builtins.int
     PENDING_ERASURES_FIELD_NUMBER: _builtins.int
     ERASURE_BLOCKED_FIELD_NUMBER: _builtins.int
+    SCRUB_TIME_MICROS_FIELD_NUMBER: _builtins.int
     kept_through: _builtins.int
     """The operations up to here are committed and fsynced, so the node may give them up."""
     sealed_through: _builtins.int
@@ -524,6 +525,8 @@ class KeptHistory(_message.Message):
     """The number of $erase operations that are not sealed yet."""
     erasure_blocked: _builtins.bool
     """A damaged chunk keeps an erasure from finishing."""
+    scrub_time_micros: _builtins.int
+    """When the replicator last finished a scrub, as Unix time in microseconds; 0 if it has not since its start."""
     def __init__(
         self,
         *,
@@ -538,10 +541,11 @@ class KeptHistory(_message.Message):
         erased_through: _builtins.int = ...,
         pending_erasures: _builtins.int = ...,
         erasure_blocked: _builtins.bool = ...,
+        scrub_time_micros: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "erased_through", b"erased_through", "erasure_blocked", b"erasure_blocked", "kept_through", b"kept_through", "last_erasure", b"last_erasure", "log_bytes", b"log_bytes", "pending_erasures", b"pending_erasures", "sealed_through", b"sealed_through", "unverified_bytes", b"unverified_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "erased_through", b"erased_through", "erasure_blocked", b"erasure_blocked", "kept_through", b"kept_through", "last_erasure", b"last_erasure", "log_bytes", b"log_bytes", "pending_erasures", b"pending_erasures", "scrub_time_micros", b"scrub_time_micros", "sealed_through", b"sealed_through", "unverified_bytes", b"unverified_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,6 +2,7 @@
 
 mod answers;
 mod archives;
+mod backups;
 mod members;
 mod requests;
 

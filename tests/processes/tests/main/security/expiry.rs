@@ -178,7 +178,7 @@ async fn open_calls_end_with_their_credentials_and_go_on_with_renewed_ones() {
     pulled.problem(503, reason::NOT_APPENDED);
     assert!(SystemTime::now() >= expiry, "the pull has ended early");
     for mut log in guest_logs {
-        log.get_log_status(GetLogStatusRequest {})
+        log.get_log_status(GetLogStatusRequest::default())
             .await
             .expect_err("a new call on an open connection");
     }

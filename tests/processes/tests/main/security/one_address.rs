@@ -44,7 +44,9 @@ async fn a_node_checks_readers_and_ends_their_streams_with_their_permission() {
         is_refused(&log.watch(WatchRequest::default()).await.map(|_| 0), code, "read");
         is_refused(&log.read(ReadRequest::default()).await.map(|_| 0), code, "read");
         is_refused(
-            &log.get_log_status(GetLogStatusRequest {}).await.map(|_| 0),
+            &log.get_log_status(GetLogStatusRequest::default())
+                .await
+                .map(|_| 0),
             code,
             "read",
         );

@@ -372,7 +372,9 @@ impl Caller {
             "OperationLog/GetLogStatus" => {
                 self.note(
                     rpc,
-                    &log.get_log_status(v1::GetLogStatusRequest {}).await.unwrap(),
+                    &log.get_log_status(v1::GetLogStatusRequest::default())
+                        .await
+                        .unwrap(),
                 );
             }
             _ => panic!("{rpc} answers limited clients: let this test call it"),
