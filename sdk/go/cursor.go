@@ -68,7 +68,13 @@ func (c *cursor) readRequest() *raftlogv1.ReadRequest {
 
 func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 	s := c.rest
-	request := &raftlogv1.WatchRequest{ResumeToken: s.ResumeToken, KeepAlive: true, Subjects: s.Subjects, SubjectPrefixes: s.Prefixes}
+	request := &raftlogv1.WatchRequest{
+		ResumeToken:     s.ResumeToken,
+		KeepAlive:       true,
+		AllowStale:      s.AllowStale,
+		Subjects:        s.Subjects,
+		SubjectPrefixes: s.Prefixes,
+	}
 	if s.ResumeToken == "" {
 		request.FromIndex = s.From
 		request.SinceMicros = s.sinceMicros()

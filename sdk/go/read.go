@@ -51,6 +51,9 @@ type Selection struct {
 	Since time.Time
 	// ResumeToken starts after the [Operation] or [Batch] of a watch that had this token, instead of at From or Since. It is not for reads.
 	ResumeToken string
+	// AllowStale ends the read at what one member has, which may lag behind, without asking the leader. A watch then begins without a
+	// leader in a cluster that allows erasure too, and may return data that were erased meanwhile.
+	AllowStale bool
 
 	// The remaining fields are only for reads.
 
@@ -58,8 +61,6 @@ type Selection struct {
 	To uint64
 	// Limit selects only the first matches, and Last only the last, in ascending order. 0 means all. Only one of them can be set.
 	Limit, Last uint64
-	// AllowStale ends the read at what one member has, which may lag behind, without asking the leader.
-	AllowStale bool
 }
 
 // History is the whole result of a read.
@@ -133,8 +134,8 @@ func (s Selection) check(isWatch bool) error {
 		return fmt.Errorf("there are %d subjects and prefixes: at most %d are allowed", len(filters), filtersMax)
 	case slices.ContainsFunc(filters, func(filter string) bool { return !isText(filter, subjectBytesMax) }):
 		return fmt.Errorf("a subject or prefix must have 1 to %d bytes of UTF-8", subjectBytesMax)
-	case isWatch && (s.To != 0 || s.Limit != 0 || s.Last != 0 || s.AllowStale):
-		return errors.New("only reads can have To, Limit, Last or AllowStale")
+	case isWatch && (s.To != 0 || s.Limit != 0 || s.Last != 0):
+		return errors.New("only reads can have To, Limit or Last")
 	case s.ResumeToken != "" && (!isWatch || s.From != 0 || !s.Since.IsZero()):
 		return errors.New("only watches without From and Since can have a ResumeToken")
 	case s.ResumeToken != "" && !isText(s.ResumeToken, subjectBytesMax):

@@ -24,3 +24,5 @@ pub const PULLS_MAX: u32 = 4_096;
 
 /// Metadata of a call about consumers whose start is a time: the operations up to this index, in decimal digits, are from before that time.
 pub const BEFORE_START: &str = "raftlog-before-start";
+/// Metadata of `ReplicateLog`, present if the node lacks `--allow-erasure`. Watches then need no leader, unless the log has an erasure.
+pub const REFUSES_ERASURE: &str = "raftlog-refuses-erasure";

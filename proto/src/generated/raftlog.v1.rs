@@ -2454,7 +2454,8 @@ pub struct WatchRequest {
     /// included. Without a leader that confirms the commit index, the call fails with UNAVAILABLE and reason NO_LEADER.
     #[prost(bool, tag = "2")]
     pub until_current: bool,
-    /// With until_current: end at the commit index of this replicator, without asking the leader.
+    /// Do not ask the leader. With until_current, end at the commit index of this replicator. Otherwise, begin although the replicator may lack
+    /// an erasure: in a cluster that allows erasure, a watch gets no operation until a leader has ruled that out.
     #[prost(bool, tag = "3")]
     pub allow_stale: bool,
     /// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
@@ -2502,6 +2503,9 @@ pub struct WatchResponse {
     /// The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises.
     #[prost(uint64, tag = "6")]
     pub last_erasure: u64,
+    /// No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale.
+    #[prost(bool, tag = "7")]
+    pub awaits_leader: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {

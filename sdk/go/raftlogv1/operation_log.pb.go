@@ -171,7 +171,8 @@ type WatchRequest struct {
 	// End at the current commit index of the cluster instead of waiting for new operations. All operations acknowledged before the call are
 	// included. Without a leader that confirms the commit index, the call fails with UNAVAILABLE and reason NO_LEADER.
 	UntilCurrent bool `protobuf:"varint,2,opt,name=until_current,json=untilCurrent,proto3" json:"until_current,omitempty"`
-	// With until_current: end at the commit index of this replicator, without asking the leader.
+	// Do not ask the leader. With until_current, end at the commit index of this replicator. Otherwise, begin although the replicator may lack
+	// an erasure: in a cluster that allows erasure, a watch gets no operation until a leader has ruled that out.
 	AllowStale bool `protobuf:"varint,3,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
 	// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
 	// FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
@@ -301,7 +302,9 @@ type WatchResponse struct {
 	// As in ReadResponse.
 	SinceIndex uint64 `protobuf:"varint,5,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
 	// The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises.
-	LastErasure   uint64 `protobuf:"varint,6,opt,name=last_erasure,json=lastErasure,proto3" json:"last_erasure,omitempty"`
+	LastErasure uint64 `protobuf:"varint,6,opt,name=last_erasure,json=lastErasure,proto3" json:"last_erasure,omitempty"`
+	// No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale.
+	AwaitsLeader  bool `protobuf:"varint,7,opt,name=awaits_leader,json=awaitsLeader,proto3" json:"awaits_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +379,13 @@ func (x *WatchResponse) GetLastErasure() uint64 {
 		return x.LastErasure
 	}
 	return 0
+}
+
+func (x *WatchResponse) GetAwaitsLeader() bool {
+	if x != nil {
+		return x.AwaitsLeader
+	}
+	return false
 }
 
 type ReadRequest struct {
@@ -1303,7 +1313,7 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\barchiver\x18\x06 \x01(\bR\barchiver\x12\x1a\n" +
 	"\bsubjects\x18\a \x03(\tR\bsubjects\x12)\n" +
 	"\x10subject_prefixes\x18\b \x03(\tR\x0fsubjectPrefixes\x12!\n" +
-	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\"\x9b\x02\n" +
+	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\"\xc0\x02\n" +
 	"\rWatchResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1313,7 +1323,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x10searched_through\x18\x04 \x01(\x04H\x00R\x0fsearchedThrough\x88\x01\x01\x12\x1f\n" +
 	"\vsince_index\x18\x05 \x01(\x04R\n" +
 	"sinceIndex\x12!\n" +
-	"\flast_erasure\x18\x06 \x01(\x04R\vlastErasureB\x13\n" +
+	"\flast_erasure\x18\x06 \x01(\x04R\vlastErasure\x12#\n" +
+	"\rawaits_leader\x18\a \x01(\bR\fawaitsLeaderB\x13\n" +
 	"\x11_searched_through\"\xfc\x01\n" +
 	"\vReadRequest\x12\x1d\n" +
 	"\n" +

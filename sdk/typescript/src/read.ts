@@ -32,6 +32,8 @@ export interface History {
 export interface FollowOptions {
   /** Continue after the operation or batch that had this token, whatever `from`, `since` and `last` say. */
   resumeToken?: string;
+  /** Begin without a leader in a cluster that allows erasure too. The operations may then have data that were erased meanwhile. */
+  stale?: boolean;
   /** Ends the iteration, without an error. */
   signal?: AbortSignal;
 }
@@ -180,7 +182,7 @@ export async function* followBatches(cluster: Cluster, selection: Selection, opt
   checkFilter(selection, options);
   const mistake = options.resumeToken === undefined && strayKey("resumeToken", "the second argument", [selection, options]);
   if (mistake) throw new TypeError(mistake);
-  const query = toQuery(selection);
+  const query = { ...toQuery(selection), stale: options.stale };
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
   let warnAt = 0;

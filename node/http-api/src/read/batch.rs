@@ -48,6 +48,8 @@ pub(super) struct Batch {
     pub(super) since_index: u64,
     /// See [`TailBatch::last_erasure`].
     pub(super) last_erasure: u64,
+    /// The replicator may lack an erasure from before the call.
+    pub(super) awaits_leader: bool,
     /// The resume token of a message of a watch. A message of a read has the token from `Upstream::with_token`, or an empty one.
     pub(super) token: String,
     pub(super) share: Share,
@@ -115,6 +117,7 @@ impl Batch {
             commit_index: message.commit_index,
             since_index: message.since_index,
             last_erasure: message.last_erasure,
+            awaits_leader: message.awaits_leader,
             token: message.resume_token,
             share,
         }

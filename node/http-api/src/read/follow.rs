@@ -56,7 +56,7 @@ pub(super) async fn start(
     if selection.to.is_some_and(|to| after >= to) {
         return Ok(None);
     }
-    let own = calls.watch(&selection.view.watch(position), format).await?;
+    let own = calls.watch(&selection.watch(position), format).await?;
     following.inc();
     Ok(Some(Follower {
         calls,
@@ -128,7 +128,8 @@ impl Follower {
                 return Ok(());
             }
             // If the client has resumed beyond the end of this log, its position is not checked yet. Only its own watch can do that.
-            let is_checked = batch.searched_through == self.after;
+            // The feed would not wait for a leader either.
+            let is_checked = batch.searched_through == self.after && !batch.awaits_leader;
             if self.own.is_some()
                 && is_checked
                 && batch.commit_index.saturating_sub(self.after) <= NEAR_OPERATIONS

@@ -105,6 +105,23 @@ impl Selection {
         Ok(self.view.sight)
     }
 
+    /// The request for the operations after a position.
+    pub(super) fn watch(&self, position: Position) -> v1::WatchRequest {
+        v1::WatchRequest {
+            from_index: if position.token.is_empty() {
+                position.after.saturating_add(1)
+            } else {
+                0
+            },
+            resume_token: position.token,
+            keep_alive: true,
+            allow_stale: self.stale,
+            subjects: self.view.subjects.clone(),
+            subject_prefixes: self.view.prefixes.clone(),
+            ..Default::default()
+        }
+    }
+
     /// The request for the operations that are committed now.
     pub(super) fn read(&self) -> v1::ReadRequest {
         v1::ReadRequest {
@@ -185,22 +202,6 @@ impl View {
             from_index: after + 1,
             to_index: through,
             allow_stale: true,
-            subjects: self.subjects.clone(),
-            subject_prefixes: self.prefixes.clone(),
-            ..Default::default()
-        }
-    }
-
-    /// The request for the operations after a position.
-    pub(super) fn watch(&self, position: Position) -> v1::WatchRequest {
-        v1::WatchRequest {
-            from_index: if position.token.is_empty() {
-                position.after.saturating_add(1)
-            } else {
-                0
-            },
-            resume_token: position.token,
-            keep_alive: true,
             subjects: self.subjects.clone(),
             subject_prefixes: self.prefixes.clone(),
             ..Default::default()

@@ -105,6 +105,7 @@ impl Replicator for Mock {
                     searched_through: Some(index),
                     since_index: 0,
                     last_erasure: 0,
+                    awaits_leader: false,
                 };
                 send(&mut outlet, &message).await;
             }

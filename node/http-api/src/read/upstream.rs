@@ -195,6 +195,7 @@ impl Upstream {
                 searched_through: read.searched_through,
                 since_index: read.since_index,
                 last_erasure: 0,
+                awaits_leader: false,
             }),
         };
         // A replicator that does not say how far it has searched ignores filters.

@@ -108,6 +108,8 @@ pub(super) struct ToNode {
     pub(super) knows_executors: bool,
     /// The node reports whether it leads.
     pub(super) knows_leaders: bool,
+    /// The node lacks `--allow-erasure`.
+    pub(super) refuses_erasure: bool,
     /// Answers to queries. The queue has room for the maximum number of pending queries, and each query
     /// reserves its slot.
     pub(super) answers: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
@@ -122,6 +124,7 @@ pub(super) struct Handle {
     feed: mpsc::Sender<FromNode>,
     commit: watch::Receiver<OperationIndex>,
     last_erasure: watch::Receiver<OperationIndex>,
+    node_refuses_erasure: watch::Receiver<bool>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
     first_subject: watch::Receiver<Option<OperationIndex>>,
@@ -140,6 +143,8 @@ pub(super) struct Inbox {
     pub(super) feed: mpsc::Receiver<FromNode>,
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) last_erasure: watch::Sender<OperationIndex>,
+    /// The word of the last node that the core has admitted.
+    pub(super) node_refuses_erasure: watch::Sender<bool>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
     pub(super) dropped: watch::Sender<OperationPosition>,
     pub(super) first_subject: watch::Sender<Option<OperationIndex>>,
@@ -162,6 +167,7 @@ pub(super) fn channels(
     let (feed, feed_queue) = mpsc::channel(FEED_MESSAGES_MAX);
     let (commit_sender, commit) = watch::channel(status.commit.index);
     let (erasure_sender, last_erasure) = watch::channel(status.erasure.last);
+    let (refusal_sender, node_refuses_erasure) = watch::channel(false);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
     let (first_subject_sender, first_subject) = watch::channel(None);
@@ -173,6 +179,7 @@ pub(super) fn channels(
         feed,
         commit,
         last_erasure,
+        node_refuses_erasure,
         cluster,
         dropped,
         first_subject,
@@ -187,6 +194,7 @@ pub(super) fn channels(
         feed: feed_queue,
         commit: commit_sender,
         last_erasure: erasure_sender,
+        node_refuses_erasure: refusal_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
         first_subject: first_subject_sender,
@@ -224,6 +232,13 @@ impl Handle {
     /// Sends a request to the core.
     pub(super) async fn request(&self, request: Request) -> Result<(), Stopping> {
         self.requests.send(request).await.map_err(|_| Stopping)
+    }
+
+    /// Whether the cluster may have committed an erasure that has not arrived here.
+    pub(super) fn may_lack_erasure(&self) -> bool {
+        let status = self.status();
+        let is_allowed = status.history.is_some() && !*self.node_refuses_erasure.borrow();
+        is_allowed || status.erasure.last > OperationIndex(0)
     }
 
     /// Waits until the status includes the files that were put back before this call.

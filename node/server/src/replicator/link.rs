@@ -12,13 +12,14 @@ use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::{Backoff, jitter};
+use replicate_log::relayed::REFUSES_ERASURE;
 use replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, Hello, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Streaming};
+use tonic::{Code, Request, Response, Streaming};
 
 use crate::config::Config;
 use crate::handle::{Command, Handle};
@@ -150,7 +151,11 @@ impl ReplicatorLink {
         if requests.send(hello.encode()).await.is_err() {
             return End::Broken("the stream ended".into());
         }
-        let opening = client.replicate_log(ReceiverStream::new(outgoing));
+        let mut request = Request::new(ReceiverStream::new(outgoing));
+        if !self.config.allow_erasure {
+            request.metadata_mut().insert(REFUSES_ERASURE, 1.into());
+        }
+        let opening = client.replicate_log(request);
         let responses = match tokio::time::timeout(TIMEOUT, opening).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) if status.code() == Code::Unauthenticated && !requires_tls => {

@@ -141,6 +141,7 @@ class AsyncClient:
         since: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
+        stale: bool = False,
         timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Iterates over the operations that have one of the `subjects` or `prefixes`; without either, over all.
@@ -148,8 +149,10 @@ class AsyncClient:
         It starts at `from_index` or `since` as a read does, after `resume_token`, or else at index 1. With `follow`, it
         then waits for new operations. After a failure it continues by itself, without gaps or repeats. `timeout` limits
         the time for which no member serves it; time without operations does not count.
+
+        With `stale`, it needs no leader, so it may return data that were erased meanwhile.
         """
-        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow)
+        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow, stale)
         return AsyncWatch(self, Reader(request, self._shared.limit(timeout)))
 
     async def subjects(

@@ -182,10 +182,11 @@ class Client:
         since: datetime | None = None,
         resume_token: str | None = None,
         follow: bool = True,
+        stale: bool = False,
         timeout: Duration | None = None,
     ) -> Watch:
         """Iterates over operations and waits for new ones, see `AsyncClient.watch`."""
-        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow)
+        request = watch_request(subjects, prefixes, from_index, since, resume_token, follow, stale)
         return Watch(self, Reader(request, self._shared.limit(timeout)))
 
     def subjects(

@@ -74,6 +74,7 @@ def watch_request(
     since: datetime | None,
     resume_token: str | None,
     follow: bool,
+    stale: bool,
 ) -> WatchRequest:
     if (from_index is not None or since) and resume_token:
         raise ValueError("give either from_index or resume_token, and since only without resume_token")
@@ -86,6 +87,7 @@ def watch_request(
         resume_token=resume_token or "",
         until_current=not follow,
         keep_alive=follow,
+        allow_stale=stale,
     )
 
 

@@ -90,7 +90,8 @@ impl Selection {
         self
     }
 
-    /// Ends at the commit index of the replicator, which may lag behind, without asking the leader.
+    /// Ends at the commit index of the replicator, which may lag behind, without asking the leader. A watch then begins without a
+    /// leader in a cluster that allows erasure too, and may return data that were erased meanwhile.
     pub fn allow_stale(mut self, allow_stale: bool) -> Self {
         self.allow_stale = allow_stale;
         self

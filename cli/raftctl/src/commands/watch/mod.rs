@@ -62,8 +62,8 @@ pub(crate) struct WatchArgs {
     /// End with a line that has the index through which the log was read, for `submit --unchanged-since`
     #[arg(long, conflicts_with_all = ["follow", "limit", "to"])]
     searched_through: bool,
-    /// Stop at the last operation that the replicator holds, which may lag behind the leader
-    #[arg(long, conflicts_with = "follow")]
+    /// Do not ask the leader, so the replicator may lack the latest operations and erasures
+    #[arg(long)]
     stale: bool,
     /// Time limit for retries without progress
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]

@@ -263,8 +263,11 @@ impl Driver {
                          executed here until it is upgraded"
                     );
                 }
-                self.streams.insert(stream, to_node);
                 self.core.handle(Event::NodeOpened { stream, hello });
+                if self.core.stream() == Some(stream) {
+                    publish(&self.inbox.node_refuses_erasure, to_node.refuses_erasure);
+                }
+                self.streams.insert(stream, to_node);
             }
             Request::Close { stream } => {
                 self.streams.remove(&stream);

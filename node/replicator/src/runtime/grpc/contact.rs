@@ -17,6 +17,8 @@ use crate::runtime::handle::Handle;
 
 /// Interval between two requests for a read index while watches wait. An answer takes at most as long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between the attempts of a watch that waits for its first contact.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 /// A watch ends after this time without contact: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// A watch that began without contact ends after this time. If no replicator has contact, clients change
@@ -30,7 +32,7 @@ pub(in crate::runtime) struct Contact {
     checks: Arc<Mutex<Checks>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Checks {
     /// Time of the last check.
     last: Option<Instant>,
@@ -50,15 +52,38 @@ impl Contact {
         }
     }
 
+    fn ask_leader(&self) -> impl Future<Output = bool> + use<> {
+        let handle = self.handle.clone();
+        async move { matches!(handle.read_index().await, Ok(Ok(_))) }
+    }
+
+    /// Succeeds if a leader confirms that this replicator has every operation, and so every erasure, from before this call.
+    pub(in crate::runtime) async fn confirm(&self) -> Result<(), Status> {
+        let called = Instant::now();
+        let checks = latest_check(&self.checks, |check| check > called, || self.ask_leader()).await;
+        if checks.last.is_some_and(|last| last <= checks.contact) {
+            return Ok(());
+        }
+        let message = "no leader confirms that this member has all erasures, so a watch could return erased data: try again or at \
+                       another member, or accept that with allow_stale (stale=true, --stale)";
+        Err(status(Code::Unavailable, reason::NO_LEADER, message))
+    }
+
+    /// Waits until [`Contact::confirm`] succeeds.
+    pub(in crate::runtime) async fn confirmed(&self) {
+        while self.confirm().await.is_err() {
+            sleep(CONFIRM_INTERVAL).await;
+        }
+    }
+
     /// Waits until a watch that began at `began` should continue at another replicator. `received` is the time of its last
     /// operation, which proves contact as well. Returns the status that ends it.
     pub(in crate::runtime) async fn lost(&self, began: Instant, received: Option<Instant>) -> Status {
         loop {
-            let confirm = || {
-                let handle = self.handle.clone();
-                async move { matches!(handle.read_index().await, Ok(Ok(_))) }
-            };
-            let contact = last_contact(&self.checks, confirm).await;
+            let is_recent = |check: Instant| check.elapsed() < CHECK_INTERVAL;
+            let contact = latest_check(&self.checks, is_recent, || self.ask_leader())
+                .await
+                .contact;
             let contact = received.map_or(contact, |received| contact.max(received));
             let silence = contact.elapsed();
             if is_lost(silence, began.elapsed()) {
@@ -74,26 +99,27 @@ impl Contact {
     }
 }
 
-/// The time of the last contact. All watches share a check, so `confirm` is only called if one is due.
-async fn last_contact<F: Future<Output = bool> + Send + 'static>(
+/// All watches share a check, so `confirm` is only called if the last one has not begun recently enough.
+async fn latest_check<F: Future<Output = bool> + Send + 'static>(
     checks: &Arc<Mutex<Checks>>,
+    is_recent: impl FnOnce(Instant) -> bool,
     confirm: impl FnOnce() -> F,
-) -> Instant {
+) -> Checks {
     let mut checks = Arc::clone(checks).lock_owned().await;
-    let before = checks.contact;
-    if checks.last.is_some_and(|last| last.elapsed() < CHECK_INTERVAL) {
-        return before;
+    if checks.last.is_some_and(is_recent) {
+        return *checks;
     }
     checks.last = Some(Instant::now());
+    let unanswered = *checks;
     let confirmed = confirm();
     // The check runs in a task of its own. This watch may end before the answer, and the others would take a missing answer for silence.
     let checking = tokio::spawn(async move {
         if timeout(CHECK_INTERVAL, confirmed).await == Ok(true) {
             checks.contact = Instant::now();
         }
-        checks.contact
+        *checks
     });
-    checking.await.unwrap_or(before)
+    checking.await.unwrap_or(unanswered)
 }
 
 /// Whether a watch should end that began `age` ago, after this time without contact.
@@ -119,11 +145,14 @@ mod tests {
             true
         };
         assert!(
-            timeout(delay / 2, last_contact(&checks, confirmed))
+            timeout(delay / 2, latest_check(&checks, |_| true, confirmed))
                 .await
                 .is_err()
         );
-        assert_eq!(last_contact(&checks, || async { false }).await, began + delay);
+        assert_eq!(
+            latest_check(&checks, |_| true, || async { false }).await.contact,
+            began + delay
+        );
     }
 
     #[test]

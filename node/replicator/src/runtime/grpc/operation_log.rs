@@ -89,6 +89,20 @@ impl OperationLogService {
         Ok(index.max(*published.borrow()))
     }
 
+    /// Keeps a lagging member from beginning a watch with erased data. Returns whether the watch has yet to wait for a leader: at the end
+    /// of the log it is not refused, so that its client outlasts an outage.
+    async fn check_erasures(&self, watch: &WatchRequest, from: OperationIndex) -> Result<bool, Status> {
+        // An archive applies erasures itself, and needs the last operations most when the majority is lost.
+        if watch.allow_stale || watch.until_current || watch.archiver || !self.handle.may_lack_erasure() {
+            return Ok(false);
+        }
+        match self.sender.contact.confirm().await {
+            Ok(()) => Ok(false),
+            Err(_) if from > *self.handle.commit().borrow() => Ok(true),
+            Err(no_leader) => Err(no_leader),
+        }
+    }
+
     fn cursor(&self, from: OperationIndex, filter: Option<Filter>, sight: Sight, slot: &Slot) -> Cursor {
         let cursor = self.sender.reader.read(from, filter);
         cursor.in_lane(lane(slot)).with_hashes(hashes(sight))
@@ -172,7 +186,9 @@ impl OperationLog for OperationLogService {
         if request.until_current {
             cursor = cursor.until(self.readable(request.allow_stale).await?, None);
         }
+        let awaits_leader = self.check_erasures(&request, from).await?;
         let call = Call {
+            awaits_leader,
             watch: Some(watchers.watch(peer, from)),
             token,
             is_unchecked,

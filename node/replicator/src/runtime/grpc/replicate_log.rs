@@ -22,7 +22,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::Wanted;
 use raftlog_replicator_log::AuditStatus;
 use raftlog_replicator_log::committed::CommittedLog;
-use replicate_log::relayed::{BEFORE_START, UNCHECKED};
+use replicate_log::relayed::{BEFORE_START, REFUSES_ERASURE, UNCHECKED};
 use replicate_log::{
     ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello,
     Progress, ToReplicator,
@@ -126,6 +126,7 @@ impl Replicator for ReplicatorService {
             wanted: Wanted::default(),
             knows_executors: false,
             knows_leaders: false,
+            refuses_erasure: request.metadata().contains_key(REFUSES_ERASURE),
             answers,
             done: CancellationToken::new(),
         };

@@ -38,6 +38,7 @@ pub(super) struct Sender {
 
 /// The options of a watch or read, apart from the operations that its cursor selects.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Call {
     /// Absent for a read.
     pub(super) watch: Option<Watch>,
@@ -45,6 +46,8 @@ pub(super) struct Call {
     pub(super) token: Option<Token>,
     /// The operation of the client's token is not known to be in this log yet.
     pub(super) is_unchecked: bool,
+    /// The watch gets no operation until a leader has confirmed that this replicator has all erasures.
+    pub(super) awaits_leader: bool,
     /// The call gets a message whenever it has been idle for some time.
     pub(super) keep_alive: bool,
     /// The call gets at least one message, which shows the client that its filter, time, `limit` or `last` was not ignored.
@@ -125,6 +128,10 @@ impl Sending {
         if let Some(token) = self.call.token.filter(|_| self.call.is_unchecked) {
             Box::pin(self.check(token)).await?;
         }
+        if self.call.awaits_leader {
+            Box::pin(self.await_leader()).await?;
+            self.call.awaits_leader = false;
+        }
         loop {
             self.last_erasure = *self.sender.reader.log().last_erasure().borrow();
             let step = self.cursor.step().await?;
@@ -157,6 +164,19 @@ impl Sending {
             if self.cursor.is_done() {
                 return Ok(());
             }
+        }
+    }
+
+    async fn await_leader(&mut self) -> Result<(), Status> {
+        let sender = Arc::clone(&self.sender);
+        loop {
+            tokio::select! {
+                biased;
+                () = sender.contact.confirmed() => return Ok(()),
+                idle = self.idle(None) => idle?,
+            }
+            self.last_erasure = *sender.reader.log().last_erasure().borrow();
+            self.send(None).await?;
         }
     }
 
@@ -253,6 +273,7 @@ impl Sending {
                 .token
                 .map_or_else(String::new, |token| token.to_string()),
             last_erasure: self.last_erasure.0,
+            awaits_leader: self.call.awaits_leader,
             searched_through,
             since_index,
         };

@@ -127,7 +127,9 @@ class WatchRequest(_message.Message):
     included. Without a leader that confirms the commit index, the call fails with UNAVAILABLE and reason NO_LEADER.
     """
     allow_stale: _builtins.bool
-    """With until_current: end at the commit index of this replicator, without asking the leader."""
+    """Do not ask the leader. With until_current, end at the commit index of this replicator. Otherwise, begin although the replicator may lack
+    an erasure: in a cluster that allows erasure, a watch gets no operation until a leader has ruled that out.
+    """
     resume_token: _builtins.str
     """Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
     FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
@@ -183,6 +185,7 @@ class WatchResponse(_message.Message):
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
     SINCE_INDEX_FIELD_NUMBER: _builtins.int
     LAST_ERASURE_FIELD_NUMBER: _builtins.int
+    AWAITS_LEADER_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
     """The replicator's commit index when it sent the message."""
     resume_token: _builtins.str
@@ -197,6 +200,8 @@ class WatchResponse(_message.Message):
     """As in ReadResponse."""
     last_erasure: _builtins.int
     """The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises."""
+    awaits_leader: _builtins.bool
+    """No operation follows until a leader has confirmed that the replicator has all erasures: see allow_stale."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedOperation]: ...
     def __init__(
@@ -208,10 +213,11 @@ class WatchResponse(_message.Message):
         searched_through: _builtins.int | None = ...,
         since_index: _builtins.int = ...,
         last_erasure: _builtins.int = ...,
+        awaits_leader: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "awaits_leader", b"awaits_leader", "commit_index", b"commit_index", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015

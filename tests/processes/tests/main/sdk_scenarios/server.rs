@@ -426,6 +426,7 @@ impl OperationLog for Node {
             searched_through,
             since_index: 0,
             last_erasure: 0,
+            awaits_leader: false,
         };
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),
