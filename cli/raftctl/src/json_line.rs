@@ -2,53 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use raftlog_proto::v1::AppliedOperation;
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::Value;
 
-use crate::text;
+use crate::{json_fields::JsonFields, text};
 
 /// The lines of server-sent events that have no data.
 const EVENT_FIELDS: [&[u8]; 4] = [b":", b"event:", b"id:", b"retry:"];
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Invalid {
-    #[error(
-        "it is not a JSON object: export with -o json, as uncompressed UTF-8 with one object on each line"
-    )]
-    NoObject,
-    #[error("{0}; each line has to be one JSON object, as `jq -c` prints it")]
-    Json(String),
-    #[error("its hexadecimal digits are invalid: {0}")]
-    Hex(#[from] hex::FromHexError),
-    #[error("its base64 is invalid: {0}")]
-    Base64(#[from] base64::DecodeError),
-    #[error("it needs a string in one of `data`, `data_base64`, `operation` and `operation_hex`")]
-    Content,
-    #[error(
-        "it has different data in two of `data`, `data_base64`, `operation` and `operation_hex`: keep only one of them"
-    )]
-    Ambiguous,
-    #[error("the export has failed here, and is incomplete: {0}")]
-    Problem(String),
-    #[error("the answer of `submit` has only shortened data: export with `raftctl watch -o json`")]
-    Submitted,
-    #[error(
-        "the list of parked operations does not have their data: save them with \
-         `raftctl parked list -o raw | xargs -I INDEX raftctl get INDEX -o json`"
-    )]
-    Parked,
-}
-
-impl From<serde_json::Error> for Invalid {
-    /// The parser sees one line at a time, so its line number would mislead.
-    fn from(error: serde_json::Error) -> Self {
-        let message = error.to_string().replace(" at line 1 column ", " at column ");
-        Self::Json(text::printable(message.as_bytes()))
-    }
-}
+const DATA_FIELDS: &str = "`data`, `data_base64`, `operation` and `operation_hex`";
+/// These fields describe a place in the log that was read, and say nothing about an operation's content.
+const PLACE_FIELDS: [&str; 6] = [
+    "index",
+    "term",
+    "resume_token",
+    "submission_continues",
+    "searched_through",
+    "next",
+];
+/// A pull has leases, which have operations.
+const NESTING_MAX: usize = 2;
 
 /// An operation as a line shows it. Its limits are not checked.
 #[derive(Debug, Default)]
@@ -57,8 +30,7 @@ pub(crate) struct Printed {
     pub(crate) subject: String,
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) submitter: String,
-    /// Null if the line has none.
-    pub(crate) time: Value,
+    pub(crate) time: Option<String>,
     pub(crate) erased: bool,
 }
 
@@ -70,45 +42,27 @@ impl Printed {
     }
 }
 
-/// The treatment of a line whose `operation` or `operation_hex` differs from its `data` or `data_base64`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Conflict {
-    Refuse,
-    /// Scripts for raftctl 0.3.0 change only the fields that it prints.
-    OperationWins,
+enum Purpose {
+    Import,
+    /// It needs no time. `operation` and `operation_hex` override the other data, as scripts for raftctl 0.3.0 change only those.
+    StateMachine,
 }
 
-/// Other fields are ignored.
-#[derive(Deserialize)]
-struct Object {
-    /// It is the data, or in a list of subjects the whole operation.
-    operation: Option<Value>,
-    operation_hex: Option<String>,
-    data: Option<String>,
-    data_base64: Option<String>,
-    subject: Option<String>,
-    headers: Option<BTreeMap<String, String>>,
-    submitter: Option<String>,
-    time: Option<Value>,
-    erased: Option<bool>,
-    /// Only dead letters and parked operations have it.
-    attempts: Option<IgnoredAny>,
-    /// Only a line that says how far a read has reached has it.
-    searched_through: Option<IgnoredAny>,
-    /// Only an answer of `submit` has it.
-    leader_address: Option<IgnoredAny>,
-    /// Only an error of the HTTP API has it.
-    detail: Option<Value>,
-    /// Only the pages, pulls and leases of the HTTP API have it.
-    #[serde(alias = "subjects", alias = "leases")]
-    operations: Option<Vec<Object>>,
+#[derive(Debug, Default)]
+pub(crate) struct LineContent {
+    /// With stubs.
+    pub(crate) operations: Vec<Printed>,
+    pub(crate) ignored_fields: Vec<String>,
 }
 
 /// The operations in a line, for a state machine: without stubs, indexes and times.
-pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>, Invalid> {
-    let whole = parse_with(line, Conflict::OperationWins)?
-        .into_iter()
-        .filter(|printed| !printed.erased);
+pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>> {
+    let mut content = LineContent::default();
+    if let Some(json) = json_of(line) {
+        content.add(JsonFields::parse(json)?, Purpose::StateMachine, 0)?;
+    }
+    let whole = content.operations.into_iter().filter(|printed| !printed.erased);
     let applied = whole.map(|printed| AppliedOperation {
         data: printed.data,
         subject: printed.subject,
@@ -119,87 +73,109 @@ pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>, Invalid> 
     Ok(applied.collect())
 }
 
-/// The operations and stubs in a line.
-pub(crate) fn parse(line: &[u8]) -> Result<Vec<Printed>, Invalid> {
-    parse_with(line, Conflict::Refuse)
-}
-
-fn parse_with(line: &[u8], conflict: Conflict) -> Result<Vec<Printed>, Invalid> {
+/// The JSON in a line, which may be one of server-sent events.
+pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
     let line = line.trim_ascii();
     let json = line.strip_prefix(b"data:").unwrap_or(line).trim_ascii_start();
-    if json.is_empty() || EVENT_FIELDS.iter().any(|field| line.starts_with(field)) {
-        return Ok(Vec::new());
-    }
-    if !json.starts_with(b"{") {
-        return Err(Invalid::NoObject);
-    }
-    let mut found = Vec::new();
-    serde_json::from_slice::<Object>(json)?.add_to(&mut found, conflict)?;
-    Ok(found)
+    let is_empty = json.is_empty() || EVENT_FIELDS.iter().any(|field| line.starts_with(field));
+    (!is_empty).then_some(json)
 }
 
-impl Object {
-    fn add_to(mut self, found: &mut Vec<Printed>, conflict: Conflict) -> Result<(), Invalid> {
-        if let Some(objects) = self.operations.take() {
-            return objects
-                .into_iter()
-                .try_for_each(|object| object.add_to(found, conflict));
-        }
-        // An object without an index is data that a user has not written as a string.
-        if let Some(inner) = self.operation.take_if(|inner| inner.get("index").is_some()) {
-            return serde_json::from_value::<Self>(inner)?.add_to(found, conflict);
-        }
-        if self.leader_address.is_some() {
-            return Err(Invalid::Submitted);
-        }
-        if conflict == Conflict::OperationWins && (self.operation.is_some() || self.operation_hex.is_some()) {
-            self.data = None;
-            self.data_base64 = None;
-        }
-        let erased = self.erased == Some(true);
-        let data = match (self.take_data()?, &self.detail) {
-            (Some(data), _) => data,
-            (None, _) if erased => Vec::new(),
-            (None, Some(Value::String(detail))) => {
-                return Err(Invalid::Problem(text::printable(detail.as_bytes())));
-            }
-            (None, _) if self.searched_through.is_some() => return Ok(()),
-            (None, _) if self.attempts.is_some() => return Err(Invalid::Parked),
-            (None, _) => return Err(Invalid::Content),
-        };
-        found.push(Printed {
-            data: data.into(),
-            subject: self.subject.unwrap_or_default(),
-            headers: self.headers.unwrap_or_default(),
-            submitter: self.submitter.unwrap_or_default(),
-            time: self.time.unwrap_or_default(),
-            erased,
-        });
-        Ok(())
+impl LineContent {
+    pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
+        let mut content = Self::default();
+        content.add(fields, Purpose::Import, 0)?;
+        Ok(content)
     }
 
-    /// All fields that have the data must agree, or a user's change to one of them could be lost.
-    fn take_data(&mut self) -> Result<Option<Vec<u8>>, Invalid> {
-        let operation = match self.operation.take() {
-            Some(Value::String(encoded)) if self.attempts.is_some() => Some(STANDARD.decode(encoded)?),
-            Some(Value::String(text)) => Some(text.into_bytes()),
-            Some(_) => return Err(Invalid::Content),
-            None => None,
-        };
-        let fields = [
-            operation,
-            self.operation_hex.take().map(hex::decode).transpose()?,
-            self.data.take().map(String::into_bytes),
-            self.data_base64
-                .take()
-                .map(|encoded| STANDARD.decode(encoded))
-                .transpose()?,
-        ];
-        let mut given = fields.into_iter().flatten();
-        match given.next() {
-            Some(first) if given.any(|other| other != first) => Err(Invalid::Ambiguous),
-            first => Ok(first),
+    fn add(&mut self, mut fields: JsonFields<'_>, purpose: Purpose, depth: usize) -> Result<()> {
+        ensure!(depth <= NESTING_MAX, "its `operations` are nested too deeply");
+        // A list of subjects has the whole operation here.
+        if let Some(inner) = fields.object("operation").filter(|inner| inner.has("index")) {
+            return self.add(inner, purpose, depth + 1);
         }
+        let list = fields.spelling("operations", &["subjects", "leases"]);
+        if let Some(objects) = fields.take::<Vec<JsonFields<'_>>>(list, "an array of objects")? {
+            for object in objects {
+                self.add(object, purpose, depth + 1)?;
+            }
+        } else {
+            self.operations.extend(take_operation(&mut fields, purpose)?);
+        }
+        fields.discard(&PLACE_FIELDS);
+        self.ignored_fields
+            .extend(fields.into_rest().map(|(name, _)| name));
+        Ok(())
+    }
+}
+
+fn take_operation(fields: &mut JsonFields<'_>, purpose: Purpose) -> Result<Option<Printed>> {
+    ensure!(
+        !fields.has("leader_address"),
+        "the answer of `submit` has only shortened data: export with `raftctl watch -o json`"
+    );
+    if purpose == Purpose::StateMachine {
+        fields.discard(&["time"]);
+        if fields.has_any(&["operation", "operation_hex"]) {
+            fields.discard(&["data", "data_base64"]);
+        }
+    }
+    let erased = fields.take("erased", "true or false")? == Some(true);
+    let Some(data) = take_data(fields)?.or_else(|| erased.then(Vec::new)) else {
+        return check_without_data(fields).map(|()| None);
+    };
+    Ok(Some(Printed {
+        data: data.into(),
+        subject: fields.take_text("subject")?.unwrap_or_default(),
+        headers: fields
+            .take("headers", "an object whose values are strings")?
+            .unwrap_or_default(),
+        submitter: fields.take_text("submitter")?.unwrap_or_default(),
+        time: fields.take("time", "null, or a time such as 2026-01-31T12:00:00Z")?,
+        erased,
+    }))
+}
+
+/// Only a line that says how far a read has reached may lack data.
+fn check_without_data(fields: &mut JsonFields<'_>) -> Result<()> {
+    if let Ok(Some(detail)) = fields.take_text("detail") {
+        bail!(
+            "the export has failed here, and is incomplete: {}",
+            text::printable(detail.as_bytes())
+        );
+    }
+    if fields.has("searched_through") {
+        return Ok(());
+    }
+    ensure!(
+        !fields.has("attempts"),
+        "the list of parked operations does not have their data: save them with \
+         `raftctl parked list -o raw | xargs -I INDEX raftctl get INDEX -o json`"
+    );
+    bail!("it needs a string in one of {DATA_FIELDS}, or JSON in `data`")
+}
+
+/// All fields that have the data must agree, or a user's change to one of them could be lost.
+fn take_data(fields: &mut JsonFields<'_>) -> Result<Option<Vec<u8>>> {
+    let is_dead_letter = fields.has("attempts");
+    let operation = if is_dead_letter {
+        fields.take_base64("operation")?
+    } else {
+        fields.take_text("operation")?.map(String::into_bytes)
+    };
+    let hex = fields.take_text("operation_hex")?.map(hex::decode).transpose();
+    let all = [
+        operation,
+        hex.context("`operation_hex` has to be hexadecimal digits")?,
+        fields.take_content("data")?.map(String::into_bytes),
+        fields.take_base64("data_base64")?,
+    ];
+    let mut given = all.into_iter().flatten();
+    match given.next() {
+        Some(first) if given.any(|other| other != first) => {
+            bail!("it has different data in two of {DATA_FIELDS}: keep only one of them")
+        }
+        first => Ok(first),
     }
 }
 
@@ -219,7 +195,8 @@ mod tests {
             r#"{"operation_hex":"62","data_base64":"/w=="}"#,
         ] {
             assert_eq!(operations(line.as_bytes()).unwrap()[0].data, "b");
-            assert!(matches!(parse(line.as_bytes()), Err(Invalid::Ambiguous)));
+            let imported = LineContent::for_import(JsonFields::parse(line.as_bytes()).unwrap());
+            assert!(imported.unwrap_err().to_string().contains("different data"));
         }
     }
 

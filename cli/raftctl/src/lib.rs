@@ -24,12 +24,14 @@ mod failure;
 #[allow(dead_code, reason = "the tests of its own crate use the rest")]
 mod fixture;
 mod flags;
+mod json_fields;
 mod json_line;
 mod kept;
 mod kubectl;
 mod listening;
 mod location;
 mod logged_operation;
+mod original_time;
 mod output;
 mod parking;
 #[cfg(test)]

@@ -37,3 +37,4 @@ pub use json::GivenTime;
 pub use layer::{ApiLayer, Dispatch};
 pub use metrics::Metrics;
 pub use settings::{HostName, Settings, WebOrigin};
+pub use submit::cloud_event_operation;

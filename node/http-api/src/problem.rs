@@ -21,7 +21,7 @@ pub(crate) struct Problem {
     /// The status, unless the request is a submission with an unknown outcome.
     pub(crate) status: StatusCode,
     reason: String,
-    detail: String,
+    pub(crate) detail: String,
     metadata: BTreeMap<String, String>,
     /// A submission may have been appended.
     is_uncertain: bool,

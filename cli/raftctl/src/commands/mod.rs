@@ -72,10 +72,10 @@ pub(crate) enum Command {
     ///
     /// Each operation is appended exactly once, even if it is retried. An operation has 1 byte to 1 MiB.
     Submit(submit::SubmitArgs),
-    /// Append the operations of an export, from lines of JSON
+    /// Append the operations of an export, also one of another store
     ///
-    /// Keeps subjects, headers, data and order, and adds the header `original-time`. Skips stubs, and subjects that begin with `$`. After an
-    /// interruption, the same command continues without duplicates. Needs the permissions submit and read.
+    /// Keeps subjects, headers, data and order, and adds the header `original-time`. Skips stubs, and subjects that begin with `$`. It passes
+    /// over what the log already has, so the same command continues after an interruption. Needs the permissions submit and read.
     Import(import::ImportArgs),
     /// Send a query to the executor of a replicator
     ///

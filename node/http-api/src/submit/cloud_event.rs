@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -79,6 +79,13 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
         headers: attributes,
     };
     Ok((operation, key))
+}
+
+/// The operation for a CloudEvent in JSON, or the reason why the event is invalid.
+pub fn cloud_event_operation(json: Bytes) -> Result<v1::NewOperation, String> {
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(STRUCTURED))]);
+    let (operation, _) = parse(&headers, json).map_err(|problem| problem.detail)?;
+    Ok(operation)
 }
 
 /// Whether the request has `Prefer: reply`, as those of Knative have. Its sender takes the body of the response for another event, and
@@ -228,7 +235,7 @@ fn structured(body: Bytes) -> Result<(Attributes, Bytes), Problem> {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::{HeaderName, HeaderValue};
+    use axum::http::HeaderName;
 
     use super::*;
 

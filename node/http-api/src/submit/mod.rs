@@ -20,6 +20,7 @@ use crate::body;
 use crate::parameters::{Parameters, wrong};
 use crate::problem::Problem;
 use crate::shared::{Shared, address};
+pub use cloud_event::cloud_event_operation;
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
 /// The OpenAPI document mentions this parameter only in a description. Generated clients always send the same content type, and a declared

@@ -142,6 +142,54 @@ async fn import_continues_after_a_correction_and_tells_inputs_apart() {
 }
 
 #[test_support::test]
+async fn overlap_neither_doubles_nor_reorders_a_subject() {
+    let cluster = event_store(1).await;
+    import(&cluster, &(orders(1..2) + &orders(4..5))).await;
+    assert_eq!(import(&cluster, &orders(0..6)).await["imported"], 4);
+    assert_eq!(import(&cluster, &orders(0..6)).await["imported"], 0);
+    output(&cluster, "submit --subject o/0 own").await;
+    let export = output(&cluster, "watch -o json").await;
+    output(&cluster, "erase --subject o/1 --yes").await;
+    assert_eq!(import(&cluster, &export).await["originals"], 7);
+    assert_eq!(import(&cluster, &orders(0..6)).await["imported"], 0);
+
+    // The conflict and the unknown field are beyond the first submission.
+    let file = cluster.directory().join("input.jsonl").display().to_string();
+    let last = json!({"stream_name": "s", "type": "t", "data": {}, "tenant": 1});
+    std::fs::write(&file, format!("{}{}{last}", orders(8..1_100), orders(5..6)))
+        .expect("the file can be written");
+    let refused = cluster.raftctl(&["import", &file]).await;
+    assert_eq!(refused.code, 1);
+    assert!(
+        refused.stderr.concat().contains("earlier line 1 of 'o/2'"),
+        "{:?}",
+        refused.stderr
+    );
+    let allowed = cluster
+        .raftctl(&["import", &file, "--allow-reordering", "--dry-run"])
+        .await;
+    allowed.expect(0, &["would be imported", "Message DB", "`tenant`"]);
+    assert_eq!(output(&cluster, "watch -o json").await.lines().count(), 8);
+}
+
+#[test_support::test]
+async fn erasure_by_age_names_old_imports_and_can_go_by_their_time() {
+    let cluster = event_store(1).await;
+    import(&cluster, &orders(0..2)).await;
+    output(&cluster, "submit --subject o/0 new").await;
+    import(&cluster, &orders(2..4)).await;
+    let erase = ["erase", "--prefix=o/", "--before=30d", "--yes", "--original-time"];
+    cluster
+        .raftctl(&erase[..4])
+        .await
+        .expect(0, &["leaves 4 imported operations", "Nothing was erased"]);
+    cluster.raftctl(&erase).await.expect(0, &["matches 4 operations"]);
+    let left = output(&cluster, "watch --prefix o/ -o raw").await;
+    assert_eq!(left.trim_end(), "erased\nerased\nnew\nerased\nerased");
+    cluster.raftctl(&erase).await.expect(0, &["Nothing was erased"]);
+}
+
+#[test_support::test]
 async fn overlapping_import_brings_no_erased_data_back_and_names_doubtful_lines() {
     let cluster = event_store(1).await;
     import(&cluster, &orders(0..6)).await;

@@ -1,8 +1,11 @@
 //! Judges whether a stub is an erased copy or another writer's operation, by its submitter and its submission. Pure.
 
-use raftlog_client::LoggedOperation;
 use serde::Serialize;
 
+use super::{
+    candidates::{Candidate, CandidateKind, CandidatePool},
+    operation::Operation,
+};
 use crate::text;
 
 const NAMED_LINES_MAX: usize = 20;
@@ -36,42 +39,123 @@ impl Unproven {
 #[derive(Default)]
 pub(super) struct Evidence {
     pub(super) unproven: Unproven,
+    /// What stands for the previous line, unless that was missing.
+    previous: Option<Candidate>,
     /// The submitter of the last exact copy.
-    submitter: Option<String>,
+    submitter_hash: Option<u64>,
     submission_has_copy: bool,
     unproven_before_submission: usize,
 }
 
 impl Evidence {
-    pub(super) fn is_of_another_writer(&self, stub: &LoggedOperation) -> bool {
-        self.submitter
-            .as_ref()
-            .is_some_and(|known| *known != stub.submitter)
+    /// Passes over the next operations for as long as the log has them, or stubs that count as their copies. Returns their number.
+    pub(super) fn pass_found(&mut self, operations: &mut [Operation], pool: &mut CandidatePool) -> usize {
+        let mut count = 0;
+        let mut rest = operations;
+        while let Some((operation, later)) = rest.split_first_mut() {
+            let Some(found) = operation
+                .found
+                .or_else(|| self.claim_likely_stub(operation, later, pool))
+            else {
+                break;
+            };
+            operation.found = Some(found);
+            // The very operation that the line was exported from needs no proof, and says nothing about an importer.
+            if Some(found.time_micros) != operation.time_micros {
+                self.add(operation.line, found);
+            }
+            count += 1;
+            rest = later;
+        }
+        count
     }
 
-    /// The next copies may be those of a run with another identity.
-    pub(super) fn forget_submitter(&mut self) {
-        self.submitter = None;
+    /// The number of operations from a missing one up to the next whose stub has to be judged.
+    pub(super) fn submission_length(operations: &[Operation], pool: &CandidatePool) -> usize {
+        let has_found = operations.iter().any(|operation| operation.found.is_some());
+        let is_doubtful = |operation: &Operation| {
+            has_found && operation.found.is_none() && pool.first_stub(operation).is_some()
+        };
+        let Some(before) = operations.iter().skip(1).position(is_doubtful) else {
+            return operations.len();
+        };
+        // The copies just before it are evidence, so they are left for `pass_found`.
+        let last_missing = operations
+            .iter()
+            .take(before + 1)
+            .rposition(|operation| operation.found.is_none());
+        last_missing.unwrap_or(0) + 1
     }
 
-    pub(super) fn begin_submission(&mut self) {
-        self.submission_has_copy = false;
-        self.unproven_before_submission = self.unproven.count;
+    /// After a missing line, the next copies may be those of another run, with another identity.
+    pub(super) fn forget_previous(&mut self) {
+        self.previous = None;
+        self.submitter_hash = None;
+    }
+
+    /// Claims a stub for an operation that is known to have been imported.
+    pub(super) fn claim_any_stub(
+        &mut self,
+        wanted: &Operation,
+        pool: &mut CandidatePool,
+    ) -> Option<Candidate> {
+        let next = pool.stubs_after(wanted, self.previous.unwrap_or_default()).next();
+        let stub = next.or_else(|| pool.first_stub(wanted))?;
+        self.submitter_hash = None;
+        pool.claim_stub(wanted, stub);
+        Some(stub)
+    }
+
+    fn claim_likely_stub(
+        &mut self,
+        wanted: &Operation,
+        later: &[Operation],
+        pool: &mut CandidatePool,
+    ) -> Option<Candidate> {
+        let first = pool.first_stub(wanted)?;
+        let is_of_importer =
+            |stub: &Candidate| self.submitter_hash.is_none_or(|hash| hash == stub.submitter_hash);
+        // A trial may have imported the subject ahead of the rest, but not before the line's own time.
+        let earliest = Candidate {
+            time_micros: wanted.fingerprint.origin,
+            ..Candidate::default()
+        };
+        let mut starts = self
+            .previous
+            .into_iter()
+            .flat_map(|previous| [previous, earliest]);
+        if let Some(stub) = starts.find_map(|start| pool.stubs_after(wanted, start).find(is_of_importer)) {
+            pool.claim_stub(wanted, stub);
+            return Some(stub);
+        }
+        let mut later_copies = later.iter().filter_map(|operation| operation.found);
+        let was_imported = later_copies.any(|copy| copy.index > first.index);
+        was_imported.then(|| self.claim_any_stub(wanted, pool))?
     }
 
     /// Notes the copy or stub that stands for an operation in this line.
-    pub(super) fn add(&mut self, line: u64, copy: &LoggedOperation) {
+    fn add(&mut self, line: u64, copy: Candidate) {
+        // A read by subject does not show where a submission begins, but its operations share these two.
+        let submission = |it: Candidate| (it.time_micros, it.submitter_hash);
+        let previous = self
+            .previous
+            .replace(copy)
+            .filter(|previous| previous.index <= copy.index);
+        if previous.map(submission) != Some(submission(copy)) {
+            self.submission_has_copy = false;
+            self.unproven_before_submission = self.unproven.count;
+        }
         if self.submission_has_copy {
             return;
         }
-        if copy.erased {
+        if copy.kind == CandidateKind::Stub {
             self.unproven.count += 1;
             if self.unproven.lines.len() < NAMED_LINES_MAX {
                 self.unproven.lines.push(line);
             }
         } else {
             self.submission_has_copy = true;
-            self.submitter = Some(copy.submitter.clone());
+            self.submitter_hash = Some(copy.submitter_hash);
             self.unproven.count = self.unproven_before_submission;
             self.unproven.lines.truncate(self.unproven.count);
         }
@@ -80,41 +164,54 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_client::LoggedOperation;
+
+    use super::super::operation::tests::{logged, operation};
     use super::*;
 
-    fn stub(submitter: &str) -> LoggedOperation {
-        LoggedOperation {
-            erased: true,
-            submitter: submitter.to_owned(),
-            ..LoggedOperation::default()
-        }
+    #[test]
+    fn an_exact_copy_proves_its_submission() {
+        let mut evidence = Evidence::default();
+        let stub = Candidate {
+            time_micros: 1,
+            ..Candidate::default()
+        };
+        evidence.add(1, Candidate::default());
+        evidence.add(2, stub);
+        evidence.add(
+            3,
+            Candidate {
+                kind: CandidateKind::Copy,
+                ..stub
+            },
+        );
+        evidence.add(4, stub);
+        assert_eq!(evidence.unproven.lines, [1]);
     }
 
     #[test]
-    fn an_exact_copy_proves_its_submission_and_names_the_importer() {
-        let mut evidence = Evidence::default();
-        evidence.add(1, &stub("ann"));
-        assert!(!evidence.is_of_another_writer(&stub("bob")));
-        evidence.begin_submission();
-        evidence.add(2, &stub("ann"));
-        evidence.add(
-            3,
-            &LoggedOperation {
-                erased: false,
-                ..stub("ann")
-            },
-        );
-        evidence.add(4, &stub("ann"));
-        assert_eq!(evidence.unproven.lines, [1]);
-        assert!(evidence.is_of_another_writer(&stub("bob")));
-        assert!(!evidence.is_of_another_writer(&stub("ann")));
+    fn a_stub_counts_if_the_importer_has_appended_it_since_the_time_of_the_line() {
+        for (index, submitter, passed) in [(11, "", 2), (11, "bob", 1), (9, "", 2), (6, "", 1)] {
+            let mut lines = [operation(0, 0, 1), operation(0, 0, 2)];
+            let mut pool = CandidatePool::default();
+            pool.add(&logged(&lines[0], 10));
+            pool.add(&LoggedOperation {
+                index,
+                time_micros: index,
+                erased: true,
+                submitter: submitter.to_owned(),
+                ..LoggedOperation::default()
+            });
+            lines[0].found = pool.claim_equal(&lines[0]);
+            assert_eq!(Evidence::default().pass_found(&mut lines, &mut pool), passed);
+        }
     }
 
     #[test]
     fn the_warning_is_bounded() {
         let mut evidence = Evidence::default();
         for line in 1..=100 {
-            evidence.add(line, &stub(""));
+            evidence.add(line, Candidate::default());
         }
         let warning = evidence.unproven.warning().unwrap();
         assert!(

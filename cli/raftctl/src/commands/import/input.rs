@@ -12,6 +12,8 @@ pub(super) struct Input<'a> {
     parts: mpsc::Receiver<Part>,
     /// It holds at most one submission and one part.
     waiting: VecDeque<Operation>,
+    /// The number of operations in the window.
+    window_length: usize,
     end: Option<Result<(), Error>>,
     progress: &'a RefCell<Progress>,
 }
@@ -21,6 +23,7 @@ impl<'a> Input<'a> {
         Self {
             parts,
             waiting: VecDeque::new(),
+            window_length: 0,
             end: None,
             progress,
         }
@@ -38,8 +41,8 @@ impl<'a> Input<'a> {
         Ok(self.waiting.front())
     }
 
-    /// The next operations, as far as they have arrived and fit into one submission.
-    pub(super) fn submission(&mut self) -> &mut [Operation] {
+    /// Makes a window of the next operations, as far as they have arrived and fit into one submission.
+    pub(super) fn extend_window(&mut self) {
         let mut count = 0;
         let mut bytes = 0;
         while count < APPEND_OPERATIONS_MAX {
@@ -55,11 +58,16 @@ impl<'a> Input<'a> {
                 break;
             }
         }
-        &mut self.waiting.make_contiguous()[..count]
+        self.window_length = count;
+    }
+
+    pub(super) fn window(&mut self) -> &mut [Operation] {
+        &mut self.waiting.make_contiguous()[..self.window_length]
     }
 
     pub(super) fn consume(&mut self, count: usize) {
         self.waiting.drain(..count);
+        self.window_length -= count;
     }
 
     fn add(&mut self, part: Part) {

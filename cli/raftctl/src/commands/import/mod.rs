@@ -1,112 +1,125 @@
-//! `import`: appends the operations in lines of JSON, in order, and each once however often the command runs.
+//! `import`: appends the events of an export, in order, and each once however often the command runs.
 //!
-//! The log is the only record of progress. A run passes over the operations at the beginning of its input whose copies it finds in the log,
-//! and appends the rest, one submission at a time. The submission of a killed run may still arrive after that search. So a submission is
-//! named after the input up to its first operation: the cluster accepts each name once, and a run that comes second searches again.
+//! The log is the only record of progress. A run passes over the operations whose originals or copies it finds in the log, and appends the
+//! others, one submission at a time. The submission of a killed run may still arrive after that search. So a submission is named after the
+//! input up to its first operation: the cluster accepts each name once, and a run that comes second searches again.
+//!
+//! A log cannot be corrected. So a file first gets a pass that appends nothing, and that gives all warnings and refusals.
 
+mod candidates;
 mod evidence;
+mod fingerprint;
+mod formats;
 mod input;
+mod notices;
 mod operation;
+mod overlap;
+mod pass;
 mod progress;
 mod reader;
+mod retention;
 mod search;
+mod splitter;
 mod submission;
 
-use std::{cell::RefCell, path::PathBuf, time::Duration};
+use std::{
+    cell::RefCell,
+    fs::File,
+    io::{self, Seek as _, SeekFrom},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use clap::Args;
 use raftlog_client::{Client, Error};
 use raftlog_process::signals::Signals;
 
 use crate::{common::Common, failure::Failure, flags::duration};
-use input::Input;
+use formats::InputFormat;
+use pass::{ImportPass, PassKind};
 use progress::Progress;
-use search::Search;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// File with the output of `watch -o json`, `archive read -o json` or a read over HTTP; `-` is standard input
+    /// File with JSON objects or an array of them, which may be compressed with gzip; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Format of the input; raftlog is what raftctl and the HTTP API print [default: recognized by the fields]
+    #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
+    format: Option<InputFormat>,
+    /// Append nothing, and only check and count
+    #[arg(long)]
+    dry_run: bool,
+    /// Append an operation even if the log already has a later one of its subject from the same input
+    #[arg(long)]
+    allow_reordering: bool,
+    /// Neither warn nor fail if the cluster drops the imported operations, as one without --retain-all does
+    #[arg(long)]
+    allow_dropping: bool,
     /// Time limit for retries without progress
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
 }
 
 pub(crate) async fn run(common: &Common, arguments: &ImportArgs) -> Result<(), Failure> {
-    let file = reader::open(&arguments.file)?;
+    let file = Arc::new(reader::open(&arguments.file)?);
     let client = common.client_within(arguments.timeout)?;
     let mut signals = Signals::listen()
         .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
-    let progress = RefCell::new(Progress::new(&file));
-    let mut import = Import {
-        input: Input::new(reader::start(file)?, &progress),
-        search: Search::new(client.log()),
-        client,
-        progress: &progress,
-    };
+    let progress = RefCell::new(Progress::new(&file, arguments));
     let ended = tokio::select! {
-        ended = Box::pin(import.run()) => ended.map_err(|error| progress.borrow().failure(error)),
+        ended = Box::pin(import(&client, &file, arguments, &progress)) => ended.map_err(|error| progress.borrow().failure(error)),
         signal = signals.next() => Err(progress.borrow().interruption(signal)),
         never = progress::show(&progress) => match never {},
     };
-    progress.borrow().clear();
-    progress.borrow_mut().report_unproven(import.search.unproven());
-    ended?;
-    progress.borrow_mut().print_summary(common.output)
+    let mut progress = progress.into_inner();
+    progress.finish();
+    let dropped_through = ended?;
+    progress.print_summary(common.output)?;
+    match dropped_through {
+        None => Ok(()),
+        Some(index) => Err(Failure::failed(format!(
+            "the cluster has already dropped the imported operations up to index {index}: {}",
+            retention::ADVICE
+        ))),
+    }
 }
 
-struct Import<'a> {
-    input: Input<'a>,
-    search: Search,
-    client: Client,
-    progress: &'a RefCell<Progress>,
-}
-
-impl Import<'_> {
-    async fn run(&mut self) -> Result<(), Error> {
-        self.pass_imported().await?;
-        while self.input.next().await?.is_some() {
-            let operations = self.input.submission();
-            let count = operations.len();
-            let first_index = Box::pin(submission::append(&self.client, operations)).await?;
-            // An index that the search has passed is that of an earlier run.
-            if let Some(first_index) = first_index.filter(|index| *index >= self.search.next_index()) {
-                self.progress.borrow_mut().appended(operations, first_index);
-                self.search.continue_at(first_index.saturating_add(count as u64));
-                self.input.consume(count);
-            } else if self.pass_imported().await? == 0 {
-                self.pass_erased().await?;
-                self.pass_imported().await?;
-            }
-        }
-        Ok(())
+/// Returns the last dropped index if imported operations are gone already.
+async fn import(
+    client: &Client,
+    file: &Arc<File>,
+    arguments: &ImportArgs,
+    progress: &RefCell<Progress>,
+) -> Result<Option<u64>, Error> {
+    let pass = async |kind: PassKind| {
+        let parts = reader::start(Arc::clone(file), arguments.format)?;
+        Box::pin(ImportPass::new(kind, client, parts, arguments, progress).run()).await
+    };
+    if arguments.dry_run {
+        return pass(PassKind::Check).await.map(|()| None);
     }
-
-    /// Passes over the next operations for as long as the log has their copies. Returns their number.
-    async fn pass_imported(&mut self) -> Result<u64, Error> {
-        let mut count = 0;
-        while let Some(operation) = self.input.next().await? {
-            if let Some(copy) = Box::pin(self.search.find(operation)).await? {
-                self.progress.borrow_mut().found(operation, &copy);
-                self.input.consume(1);
-            } else if Box::pin(self.search.has_later_copy(self.input.submission())).await? {
-                self.pass_erased().await?;
-            } else {
-                break;
-            }
-            count += 1;
+    if file.metadata().is_ok_and(|metadata| metadata.is_file()) {
+        let unseekable = |error: io::Error| {
+            Error::Failed(format!(
+                "cannot read the input twice: {error}; pass it through a pipe"
+            ))
+        };
+        let start = file.as_ref().stream_position().map_err(unseekable)?;
+        match pass(PassKind::Check).await {
+            // A bad line may show that the data of the others are no base64 either.
+            Err(error) if progress.borrow().has_guessed(InputFormat::Jetstream) => return Err(error),
+            // The lines before a bad one are imported.
+            Ok(()) | Err(Error::Invalid(_)) if progress.borrow().is_ready_to_append() => {}
+            checked => return checked.map(|()| None),
         }
-        Ok(count)
+        file.as_ref().seek(SeekFrom::Start(start)).map_err(unseekable)?;
     }
-
-    /// Passes over the next operation, which has no copy although an earlier run has come beyond it.
-    async fn pass_erased(&mut self) -> Result<(), Error> {
-        if let Some(operation) = self.input.next().await? {
-            let stub = self.search.accept_stub(operation)?;
-            self.progress.borrow_mut().found(operation, &stub);
-            self.input.consume(1);
-        }
-        Ok(())
+    pass(PassKind::Append).await?;
+    let endangered = progress.borrow().first_droppable_index();
+    match endangered {
+        Some(index) => retention::dropped_through(client, index).await,
+        None => Ok(None),
     }
 }

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use raftlog_application::attributes::{Envelope, FEW_HEADERS_MAX, HEADERS_BYTES_MAX, HEADERS_MAX};
-use raftlog_client::{LoggedOperation, NewOperation};
+use raftlog_application::attributes::{
+    Envelope, FEW_HEADERS_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, check_subject,
+};
+use raftlog_client::NewOperation;
 use raftlog_proto::OPERATION_BYTES_MAX;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{flags, json_line::Printed};
-
-/// The header with the time that the operation had in its first log.
-pub(super) const ORIGINAL_TIME: &str = "original-time";
-/// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
-const IMPORT_ID: &str = "import-id";
+use super::{
+    candidates::Candidate,
+    fingerprint::{Fingerprint, IMPORT_ID},
+    formats::SourceEvent,
+};
+use crate::{flags, json_fields::quoted, json_line::Printed, original_time::ORIGINAL_TIME};
 
 /// The state of the header by which a later run recognizes the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +41,12 @@ pub(super) struct Operation {
     headers: BTreeMap<String, String>,
     data: Bytes,
     /// The time in the line.
-    time_micros: Option<u64>,
+    pub(super) time_micros: Option<u64>,
+    /// Its headers tell it from all other events, whatever its time is.
+    pub(super) has_id: bool,
+    pub(super) fingerprint: Fingerprint,
+    /// The operation of the log that stands for it.
+    pub(super) found: Option<Candidate>,
 }
 
 /// Checks the operations of an input in their order, and gives them their IDs.
@@ -50,9 +57,10 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
-    pub(super) fn add(&mut self, line: u64, printed: Printed) -> anyhow::Result<Operation> {
-        let time = printed.time.as_str();
-        let time_micros = if printed.time.is_null() {
+    pub(super) fn add(&mut self, line: u64, event: SourceEvent) -> anyhow::Result<Operation> {
+        let printed = event.printed;
+        let time = printed.time.as_deref();
+        let time_micros = if time.is_none() {
             None
         } else {
             let parsed = time.and_then(flags::time);
@@ -66,15 +74,15 @@ impl Sequence {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let envelope = Envelope::new(&printed.subject, headers)?;
+        let envelope = Envelope::new(&printed.subject, headers).with_context(|| invalid_field(&printed))?;
         ensure!(
             !printed.data.is_empty(),
-            "an operation needs at least 1 byte of data"
+            "`data` is empty, and an operation needs at least 1 byte"
         );
         let bytes = printed.data.len() + envelope.text_bytes();
         ensure!(
             bytes <= OPERATION_BYTES_MAX,
-            "the operation has {bytes} bytes with subject and headers, and at most {OPERATION_BYTES_MAX} are allowed"
+            "`data` has {bytes} bytes with subject and headers, and at most {OPERATION_BYTES_MAX} are allowed"
         );
         for part in [
             time.unwrap_or_default().as_bytes(),
@@ -94,13 +102,34 @@ impl Sequence {
             headers: printed.headers,
             data: printed.data,
             time_micros,
+            has_id: event.has_id,
+            fingerprint: Fingerprint::default(),
+            found: None,
         };
         self.has_begun = true;
         match time {
             Some(time) => operation.add_mark(ORIGINAL_TIME, time.to_owned()),
             None => operation.add_mark(IMPORT_ID, format!("{id:032x}")),
         }
+        operation.fingerprint = Fingerprint::new(
+            &operation.subject,
+            &operation.headers,
+            &operation.data,
+            time_micros.unwrap_or(0),
+        );
         Ok(operation)
+    }
+}
+
+/// The field that makes an operation's envelope invalid.
+fn invalid_field(printed: &Printed) -> String {
+    if check_subject(&printed.subject).is_err() {
+        return quoted("subject");
+    }
+    let mut headers = printed.headers.iter();
+    match headers.find(|(name, value)| Envelope::new("", [(name.as_str(), value.as_str())]).is_err()) {
+        Some((name, _)) => quoted(&format!("headers.{name}")),
+        None => quoted("headers"),
     }
 }
 
@@ -148,23 +177,6 @@ impl Operation {
         self.data.len() + self.subject.len() + self.header_bytes()
     }
 
-    /// Whether `logged` is a copy of this operation. With the time of the line, it is the original instead.
-    pub(super) fn has_copy(&self, logged: &LoggedOperation) -> bool {
-        let is_equal_without = |mark: &str| {
-            let own = self.headers.iter().filter(|(name, _)| name.as_str() != mark);
-            own.eq(logged.headers.iter())
-        };
-        logged.subject == self.subject
-            && logged.data == self.data
-            && Some(logged.time_micros) != self.time_micros
-            && (logged.headers == self.headers || self.excess_mark().is_some_and(is_equal_without))
-    }
-
-    /// Whether `logged` may be a copy that was erased. Only its subject is left to compare.
-    pub(super) fn has_stub(&self, logged: &LoggedOperation) -> bool {
-        logged.erased && logged.subject == self.subject && Some(logged.time_micros) != self.time_micros
-    }
-
     pub(super) fn to_new(&self) -> NewOperation {
         let new = NewOperation::new(self.data.clone()).subject(&self.subject);
         self.headers
@@ -174,19 +186,33 @@ impl Operation {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use raftlog_client::LoggedOperation;
+
     use super::*;
 
-    fn operation(headers: usize, value_bytes: usize, data_bytes: usize) -> Operation {
+    /// The copy of an operation, whose time equals its index.
+    pub(in super::super) fn logged(operation: &Operation, index: u64) -> LoggedOperation {
+        LoggedOperation {
+            index,
+            time_micros: index,
+            data: operation.data.clone(),
+            headers: operation.headers.clone(),
+            ..LoggedOperation::default()
+        }
+    }
+
+    /// A first line with the time 7.
+    pub(in super::super) fn operation(headers: usize, value_bytes: usize, data_bytes: usize) -> Operation {
         let printed = Printed {
             data: vec![0_u8; data_bytes].into(),
             headers: (0..headers)
                 .map(|name| (name.to_string(), "v".repeat(value_bytes)))
                 .collect(),
-            time: "1970-01-01T00:00:00.000007Z".into(),
+            time: Some("1970-01-01T00:00:00.000007Z".to_owned()),
             ..Printed::default()
         };
-        Sequence::default().add(1, printed).unwrap()
+        Sequence::default().add(1, printed.into()).unwrap()
     }
 
     #[test]
@@ -195,21 +221,5 @@ mod tests {
         assert_eq!(operation(HEADERS_MAX, 1, 1).mark, Mark::NoRoom);
         assert_eq!(operation(1, HEADERS_BYTES_MAX - 1, 1).mark, Mark::NoRoom);
         assert_eq!(operation(0, 0, OPERATION_BYTES_MAX).mark, Mark::NoRoom);
-    }
-
-    #[test]
-    fn copy_without_room_below_level_5_is_recognized_and_the_original_is_not() {
-        let mut sent = operation(FEW_HEADERS_MAX, 1, 1);
-        sent.remove_excess_mark();
-        assert_eq!(sent.headers.len(), FEW_HEADERS_MAX);
-        for (time_micros, expected) in [(7, false), (8, true)] {
-            let logged = LoggedOperation {
-                data: sent.data.clone(),
-                headers: sent.headers.clone(),
-                time_micros,
-                ..LoggedOperation::default()
-            };
-            assert_eq!(operation(FEW_HEADERS_MAX, 1, 1).has_copy(&logged), expected);
-        }
     }
 }

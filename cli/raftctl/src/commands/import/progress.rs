@@ -5,20 +5,26 @@ use std::{
     convert::Infallible,
     fs::{File, Metadata},
     io::{Write as _, stderr},
-    time::Duration,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use indicatif::ProgressBar;
-use raftlog_client::{Error, LoggedOperation};
+use raftlog_client::Error;
 use serde::Serialize;
 
 use super::{
+    ImportArgs,
+    candidates::{CandidateKind, CandidatePool},
     evidence::Unproven,
-    operation::{Mark, ORIGINAL_TIME, Operation},
+    formats::{InputFormat, InputNotes},
+    notices::{IGNORED_FIELDS_MAX, ImportNotices},
+    operation::{Mark, Operation},
+    pass::PassKind,
     reader::Part,
 };
 use crate::{
     failure::Failure,
+    original_time::ORIGINAL_TIME,
     output::{self, Format, Output},
     text,
 };
@@ -26,14 +32,22 @@ use crate::{
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 /// Without a terminal, each report is a line of its own.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default, Serialize)]
-struct Summary {
-    /// The number of operations that this run has appended.
+pub(super) struct Summary {
+    dry_run: bool,
+    /// The number of operations that this pass has appended, or would append.
     imported: u64,
     /// Of those, the operations that had no room for another header.
     without_original_time: u64,
+    /// Of those, the lines without a time that equal a line of another input.
+    pub(super) maybe_repeated: u64,
+    pub(super) in_erased_subjects: u64,
+    pub(super) older_than_a_day: u64,
     already_imported: u64,
+    /// Of those, the operations that were exported from this log.
+    originals: u64,
     /// Of those, the operations of which the log has only a stub.
     erased_since: u64,
     unproven: Unproven,
@@ -44,9 +58,17 @@ struct Summary {
     first_index: Option<u64>,
     last_index: Option<u64>,
     seconds: f64,
+    /// `None` if it is unknown.
+    pub(super) retains_all: Option<bool>,
+    #[serde(flatten)]
+    pub(super) notes: InputNotes,
 }
 
 pub(super) struct Progress {
+    arguments: ImportArgs,
+    pass: PassKind,
+    has_read_all: bool,
+    notices: ImportNotices,
     summary: Summary,
     /// The line of the last operation that is known to be in the log; 0 if there is none.
     line: u64,
@@ -54,44 +76,102 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(file: &File) -> Self {
+    pub(super) fn new(file: &File, arguments: &ImportArgs) -> Self {
         let bar = match file.metadata().ok().filter(Metadata::is_file) {
             Some(metadata) => output::progress_bar("{bar:20} {percent}%  {msg}, {elapsed}", metadata.len()),
             None => output::progress_bar("{spinner} {msg}, {elapsed}", u64::MAX),
         };
         Self {
+            arguments: arguments.clone(),
+            pass: PassKind::Check,
+            has_read_all: false,
+            notices: ImportNotices::default(),
             summary: Summary::default(),
             line: 0,
             bar,
         }
     }
 
+    pub(super) fn begin(&mut self, pass: PassKind) {
+        self.print_notices();
+        self.pass = pass;
+        self.summary = Summary::default();
+    }
+
     pub(super) fn read(&mut self, part: &Part) {
         self.summary.skipped += part.reserved + part.stubs;
         self.summary.skipped_reserved += part.reserved;
         self.summary.skipped_stubs += part.stubs;
-        self.bar.inc(part.bytes);
+        let notes = &mut self.summary.notes;
+        notes.formats.extend(&part.notes.formats);
+        notes.without_subject += part.notes.without_subject;
+        notes.without_data += part.notes.without_data;
+        for name in &part.notes.ignored_fields {
+            if notes.ignored_fields.len() < IGNORED_FIELDS_MAX {
+                notes.ignored_fields.insert(text::printable(name.as_bytes()));
+            }
+        }
+        self.has_read_all = part.end.is_some();
+        self.bar.set_position(part.offset);
     }
 
-    pub(super) fn found(&mut self, operation: &Operation, copy: &LoggedOperation) {
-        self.summary.already_imported += 1;
-        self.summary.erased_since += u64::from(copy.erased);
-        self.line = operation.line;
+    pub(super) fn set_retention(&mut self, retains_all: Option<bool>) {
+        self.summary.retains_all = retains_all;
     }
 
-    pub(super) fn appended(&mut self, operations: &[Operation], first_index: u64) {
+    pub(super) fn passed(&mut self, operations: &[Operation], pool: &CandidatePool, unproven: &Unproven) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let yesterday = now.saturating_sub(DAY).as_micros();
+        let summary = &mut self.summary;
+        summary.unproven.clone_from(unproven);
+        for operation in operations {
+            if let Some(found) = operation.found {
+                summary.already_imported += 1;
+                summary.originals += u64::from(Some(found.time_micros) == operation.time_micros);
+                summary.erased_since += u64::from(found.kind == CandidateKind::Stub);
+            } else {
+                summary.imported += 1;
+                summary.without_original_time += u64::from(operation.mark == Mark::NoRoom);
+                summary.maybe_repeated += u64::from(pool.has_lookalike(operation));
+                summary.in_erased_subjects += u64::from(pool.first_stub(operation).is_some());
+                summary.older_than_a_day += u64::from(u128::from(operation.fingerprint.origin) < yesterday);
+            }
+            if self.pass == PassKind::Append {
+                self.line = operation.line;
+            }
+        }
+    }
+
+    pub(super) fn appended(&mut self, first_index: u64, last_index: u64) {
         self.summary.first_index.get_or_insert(first_index);
-        for (operation, index) in operations.iter().zip(first_index..=u64::MAX) {
-            self.summary.imported += 1;
-            self.summary.without_original_time += u64::from(operation.mark == Mark::NoRoom);
-            self.summary.last_index = Some(index);
-            self.line = operation.line;
+        self.summary.last_index = Some(last_index);
+    }
+
+    /// Whether the check has read all that it can, and has found operations that the log lacks.
+    pub(super) fn is_ready_to_append(&self) -> bool {
+        self.has_read_all && self.summary.imported > 0
+    }
+
+    pub(super) fn has_guessed(&self, format: InputFormat) -> bool {
+        self.arguments.format.is_none() && self.summary.notes.formats.contains(&format)
+    }
+
+    /// The first appended operation, if the cluster may drop it against the user's will.
+    pub(super) fn first_droppable_index(&self) -> Option<u64> {
+        let is_safe = self.summary.retains_all == Some(true) || self.arguments.allow_dropping;
+        self.summary.first_index.filter(|_| !is_safe)
+    }
+
+    pub(super) fn print_notices(&mut self) {
+        for notice in self.notices.take_new(&self.summary, &self.arguments) {
+            // A closed stderr does not matter.
+            let _ = self.bar.suspend(|| writeln!(stderr(), "raftctl: {notice}"));
         }
     }
 
     /// After some operations were appended, the exit code must not mean that none was.
     pub(super) fn failure(&self, error: Error) -> Failure {
-        let failure = if self.summary.imported == 0 || matches!(error, Error::Unknown { .. }) {
+        let failure = if self.summary.first_index.is_none() || matches!(error, Error::Unknown { .. }) {
             Failure::from(error)
         } else {
             Failure::failed(error)
@@ -105,6 +185,9 @@ impl Progress {
 
     fn how_to_continue(&self) -> String {
         match self.line {
+            0 if self.pass == PassKind::Check => {
+                "nothing was appended, and it is safe to run the same command again".to_owned()
+            }
             0 => "it is safe to run the same command again".to_owned(),
             line => format!(
                 "the import has reached line {line}, and the same command continues it without duplicates"
@@ -119,16 +202,18 @@ impl Progress {
             skipped,
             ..
         } = &self.summary;
-        format!("{imported} imported, {already_imported} already imported, {skipped} skipped")
+        match self.pass {
+            PassKind::Check => format!("{} checked", imported + already_imported + skipped),
+            PassKind::Append => {
+                format!("{imported} imported, {already_imported} already imported, {skipped} skipped")
+            }
+        }
     }
 
-    pub(super) fn clear(&self) {
+    pub(super) fn finish(&mut self) {
         self.bar.finish_and_clear();
-    }
-
-    pub(super) fn report_unproven(&mut self, unproven: &Unproven) {
-        self.summary.unproven.clone_from(unproven);
-        if let Some(warning) = unproven.warning() {
+        self.print_notices();
+        if let Some(warning) = self.summary.unproven.warning() {
             // A closed stderr does not matter.
             let _ = writeln!(stderr(), "raftctl: {warning}");
         }
@@ -136,6 +221,7 @@ impl Progress {
 
     pub(super) fn print_summary(&mut self, format: Format) -> Result<(), Failure> {
         self.summary.seconds = self.bar.elapsed().as_secs_f64();
+        self.summary.dry_run = self.arguments.dry_run;
         let summary = &self.summary;
         Output::stdout().result(
             format,
@@ -148,7 +234,12 @@ impl Progress {
 
 impl Summary {
     fn text(&self) -> String {
-        let mut line = format!("{} imported", text::count(self.imported, "operation"));
+        let verb = if self.dry_run {
+            "would be imported"
+        } else {
+            "imported"
+        };
+        let mut line = format!("{} {verb}", text::count(self.imported, "operation"));
         if let (Some(first), Some(last)) = (self.first_index, self.last_index) {
             line += &format!(" at index {first}..{last}");
         }
@@ -159,6 +250,9 @@ impl Summary {
             );
         }
         line += &format!(", {} already imported", self.already_imported);
+        if self.originals > 0 {
+            line += &format!(" ({} exported from this log)", self.originals);
+        }
         if self.erased_since > 0 {
             line += &format!(" ({} erased since)", self.erased_since);
         }

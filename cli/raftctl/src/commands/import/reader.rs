@@ -1,36 +1,42 @@
-//! Reads and checks lines on a thread of its own, while earlier operations are being committed.
+//! Reads and checks the input on a thread of its own, while earlier operations are being committed.
 
 use std::{
     fs::File,
-    io::{BufRead as _, BufReader, Read, stdin},
+    io::{self, BufRead as _, BufReader, Read, Seek as _, stdin},
     os::fd::AsFd as _,
     path::Path,
+    sync::Arc,
     thread,
 };
 
-use anyhow::{Context as _, anyhow, ensure};
+use flate2::bufread::MultiGzDecoder;
 use raftlog_client::Error;
 use tokio::sync::mpsc;
 
-use super::operation::{Operation, Sequence};
-use crate::{failure::Failure, json_line};
+use super::{
+    formats::{InputFormat, InputNotes, OutOfOrder, RecordDecoder},
+    operation::{Operation, Sequence},
+    splitter::RecordSplitter,
+};
+use crate::failure::Failure;
 
-/// JSON takes up to six bytes for a byte of data, and raftctl prints the 1 MiB of an operation under two names.
-const LINE_BYTES_MAX: u64 = 16 << 20;
 const BUFFER_BYTES: usize = 128 << 10;
 /// This many parts are read ahead, which fills the next submission.
 const PARTS_MAX: usize = 16;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// No JSON begins with this byte.
+const GZIP_FIRST_BYTE: u8 = 0x1f;
 
-/// The content of the lines that have arrived together: one line, and at most [`BUFFER_BYTES`] more.
+/// The content of the records that have arrived together: one record, and at most [`BUFFER_BYTES`] more.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) operations: Vec<Operation>,
-    pub(super) bytes: u64,
-    /// The number of skipped operations whose subject begins with `$`.
+    /// How far a file was read.
+    pub(super) offset: u64,
+    /// The number of skipped operations whose subject begins with `$`, and of other stores' system events.
     pub(super) reserved: u64,
     pub(super) stubs: u64,
-    /// The last part says whether the input has ended, or has a bad line next.
+    pub(super) notes: InputNotes,
+    /// The last part says why the input ends. [`Error::Invalid`] is a bad line. Any other error also casts doubt on the lines before it.
     pub(super) end: Option<Result<(), Error>>,
 }
 
@@ -48,12 +54,14 @@ pub(super) fn open(path: &Path) -> Result<File, Failure> {
     })
 }
 
-pub(super) fn start(file: File) -> Result<mpsc::Receiver<Part>, Failure> {
+pub(super) fn start(file: Arc<File>, format: Option<InputFormat>) -> Result<mpsc::Receiver<Part>, Error> {
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
     let read = move || {
-        let mut reader = Reader::new(file);
+        let mut file = &*file;
+        let mut reader = Reader::new(file, format);
         loop {
-            let part = reader.read_part();
+            let mut part = reader.read_part();
+            part.offset = file.stream_position().unwrap_or(0);
             let is_last = part.end.is_some();
             if sender.blocking_send(part).is_err() || is_last {
                 return;
@@ -63,63 +71,80 @@ pub(super) fn start(file: File) -> Result<mpsc::Receiver<Part>, Failure> {
     let started = thread::Builder::new().name("input".to_owned()).spawn(read);
     started
         .map(|_| receiver)
-        .map_err(|error| Failure::failed(format!("cannot start a thread: {error}; see ulimit -u")))
+        .map_err(|error| Error::Failed(format!("cannot start a thread: {error}; see ulimit -u")))
 }
 
-struct Reader<R> {
-    source: BufReader<R>,
-    line: u64,
+struct Reader<'a> {
+    source: Box<dyn Read + 'a>,
+    splitter: RecordSplitter,
+    decoder: RecordDecoder,
     sequence: Sequence,
 }
 
-impl<R: Read> Reader<R> {
-    fn new(source: R) -> Self {
+impl<'a> Reader<'a> {
+    fn new(source: impl Read + 'a, format: Option<InputFormat>) -> Self {
+        let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
+        // The next read reports an error.
+        let is_gzip = matches!(source.fill_buf(), Ok([GZIP_FIRST_BYTE, ..]));
         Self {
-            source: BufReader::with_capacity(BUFFER_BYTES, source),
-            line: 0,
+            source: if is_gzip {
+                Box::new(MultiGzDecoder::new(source))
+            } else {
+                Box::new(source)
+            },
+            splitter: RecordSplitter::default(),
+            decoder: RecordDecoder::new(format),
             sequence: Sequence::default(),
         }
     }
 
-    /// Waits for one line only, so that a slow pipe delays no operation that has arrived.
+    /// Reads once, so that a slow pipe delays no operation that has arrived.
     fn read_part(&mut self) -> Part {
         let mut part = Part::default();
-        loop {
-            self.line += 1;
-            if let Err(error) = self.read_line(&mut part) {
-                let message = format!("line {}: {error:#}; correct the input", self.line);
-                part.end = Some(Err(Error::Invalid(message)));
-            }
-            if part.end.is_some() || !self.source.buffer().contains(&b'\n') {
-                return part;
-            }
-        }
+        let Err(error) = self.fill(&mut part) else {
+            return part;
+        };
+        let place = self.splitter.place();
+        part.end = Some(Err(if error.is::<io::Error>() {
+            Error::Failed(format!(
+                "{place}: the input cannot be read: {error}; give a complete file of JSON, or its gzip"
+            ))
+        } else if error.is::<OutOfOrder>() {
+            part.operations.clear();
+            Error::Failed(format!("{place}: {error}"))
+        } else {
+            Error::Invalid(format!("{place}: {error:#}; correct the input"))
+        }));
+        part
     }
 
-    fn read_line(&mut self, part: &mut Part) -> anyhow::Result<()> {
-        let mut text = Vec::new();
-        let mut limited = self.source.by_ref().take(LINE_BYTES_MAX + 1);
-        let bytes = limited
-            .read_until(b'\n', &mut text)
-            .context("it cannot be read")? as u64;
-        ensure!(
-            bytes <= LINE_BYTES_MAX,
-            "it is longer than {LINE_BYTES_MAX} bytes, which no operation needs"
-        );
-        if bytes == 0 {
-            part.end = Some(Ok(()));
-            return Ok(());
+    fn fill(&mut self, part: &mut Part) -> anyhow::Result<()> {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        match self.source.read(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
+            length => buffer.truncate(length?),
         }
-        part.bytes += bytes;
-        // Joined files have a mark at the beginning of each.
-        let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text);
-        for printed in json_line::parse(text).map_err(|error| anyhow!("{error}"))? {
-            if printed.subject.starts_with('$') {
+        if buffer.is_empty() {
+            let last = self.splitter.finish()?;
+            part.end = Some(Ok(()));
+            return self.add(&last, part);
+        }
+        let mut rest = buffer.as_slice();
+        while let Some(record) = self.splitter.next_record(&mut rest)? {
+            self.add(&record, part)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, record: &[u8], part: &mut Part) -> anyhow::Result<()> {
+        for event in self.decoder.decode(record, &mut part.notes)? {
+            if event.is_internal || event.printed.subject.starts_with('$') {
                 part.reserved += 1;
-            } else if printed.is_stub() {
+            } else if event.printed.is_stub() {
                 part.stubs += 1;
             } else {
-                part.operations.push(self.sequence.add(self.line, printed)?);
+                part.operations
+                    .push(self.sequence.add(self.splitter.line(), event)?);
             }
         }
         Ok(())
@@ -132,7 +157,7 @@ mod tests {
 
     /// The IDs of all operations, and the end of the input.
     fn read(source: impl Read) -> (Vec<u128>, Result<(), Error>) {
-        let mut reader = Reader::new(source);
+        let mut reader = Reader::new(source, None);
         let mut ids = Vec::new();
         loop {
             let part = reader.read_part();
@@ -150,6 +175,8 @@ mod tests {
         assert_ne!(ids[0], ids[1]);
         for form in [
             "@\n@",
+            "[@,@]",
+            "\u{feff}[\n @\n]\n[]\n{\n \"data\": \"a\"\n}",
             "\u{feff}@\r\n \r\n\u{feff}@\n\n",
             "id: 1\ndata: @\n\n{\"operation_hex\":\"61\"}\n",
             r#"{"operations":[@,{"subject":"$tick","data":"t"},@]}"#,
@@ -166,7 +193,11 @@ mod tests {
             (br#"{"data":"a","time":5}"#, "`time`"),
             (br#"{"data":"a","headers":{"A":""}}"#, "a-z"),
             (b"\xff\xfe{\0", "UTF-8"),
-            (b"\x1f\x8b\x08", "uncompressed"),
+            (br#"{"data":"a","subject":5}"#, "`subject`"),
+            (br#"{"data":"a","headers":{"n":5}}"#, "`headers`"),
+            (br#"{"data":"a","data":"b"}"#, "`data` is given more"),
+            (br#"{"data_base64":"?"}"#, "`data_base64`"),
+            (b"{\"data\":\"a\"\n{\"data\":\"b\"}", "expected `,`"),
             (b"INDEX  TERM", "-o json"),
         ] {
             let text = [&b"{\"data\":\"a\"}\n\n"[..], line].concat();
@@ -179,6 +210,38 @@ mod tests {
             );
             assert!(!error.contains("line 1"), "{error}");
         }
+    }
+
+    #[test]
+    fn record_may_arrive_in_pieces() {
+        let text = br#"[{"data":{"a":"}\"\\"}},{"data":"{"}]"#;
+        let (ids, _) = read(&text[..]);
+        assert_eq!(ids.len(), 2);
+        for cut in 1..text.len() {
+            let (first, second) = text.split_at(cut);
+            assert_eq!(read(first.chain(second)), (ids.clone(), Ok(())));
+            assert!(read(first).1.is_err(), "{cut}");
+        }
+    }
+
+    #[test]
+    fn all_members_of_gzip_are_read_and_a_cut_is_noticed() {
+        let line = b"{\"data\":\"a\"}\n";
+        let mut member = Vec::new();
+        let mut encoder = flate2::read::GzEncoder::new(&line[..], flate2::Compression::fast());
+        encoder.read_to_end(&mut member).unwrap();
+        assert_eq!(read(&member.repeat(2)[..]), read(&line.repeat(2)[..]));
+        member.pop();
+        assert!(matches!(read(&member[..]).1, Err(Error::Failed(_))));
+    }
+
+    #[test]
+    fn stream_that_runs_backwards_gives_no_operation() {
+        let event =
+            |number: u8| format!(r#"{{"streamId":"s","eventType":"t","eventNumber":{number},"data":"a"}}"#);
+        let (ids, end) = read([1, 0].map(event).concat().as_bytes());
+        assert_eq!(ids.len(), 0);
+        assert!(matches!(end, Err(Error::Failed(message)) if message.contains("`eventNumber`")));
     }
 
     #[test]

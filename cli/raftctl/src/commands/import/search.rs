@@ -1,239 +1,219 @@
-//! Finds the copies that earlier runs have appended, in the order of the input, among the operations of other writers.
+//! Reads the subjects of the input from the log, as far as is needed to find its operations. It reads no other subject, so a client may be
+//! limited to prefixes.
 
-use std::collections::VecDeque;
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    ops::RangeInclusive,
+};
 
-use raftlog_client::{Error, LoggedOperation, OperationLog, Selection, Watch};
+use raftlog_client::{Error, OperationLog, Selection};
 use raftlog_proto::FILTERS_MAX;
 
 use super::{
-    evidence::{Evidence, Unproven},
+    candidates::{CANDIDATES_MAX, Candidate, CandidatePool},
     operation::Operation,
 };
+use crate::kept::of_kept;
 
-/// The reason why an operation without a copy may have been imported nevertheless.
-enum Doubt {
-    /// This stub has its subject, but no copy comes before it, or that copy has another submitter.
-    Stub(Box<LoggedOperation>),
-    /// The copy may be among the dropped operations, so a stub proves nothing.
-    Dropped,
+const PAGE_OPERATIONS_MIN: usize = 16;
+const PAGE_OPERATIONS_MAX: usize = 2_048;
+/// The scans share this many operations for their pages. It leaves room for the larger pages that were read when there were fewer scans.
+const READ_AHEAD: usize = CANDIDATES_MAX / 16;
+/// Beyond this many, the subjects that have nothing more to find are forgotten. They are read again if the input returns to them.
+const SUBJECTS_MAX: usize = 200_000;
+
+/// The read of a group of subjects.
+struct SubjectScan {
+    /// Empty for the operations without a subject.
+    subjects: Vec<String>,
+    next_index: u64,
 }
 
 pub(super) struct Search {
     log: OperationLog,
-    /// The copy of the input's next operation is not before this index.
-    next_index: u64,
-    read: Option<Watch>,
-    /// The rest of the read's last batch.
-    received: VecDeque<LoggedOperation>,
-    /// The operation before `next_index` is not the last of its submission.
-    is_in_submission: bool,
-    /// It concerns the input's next operation.
-    doubt: Option<Doubt>,
-    evidence: Evidence,
+    pub(super) pool: CandidatePool,
+    /// All scans end at this index, so that they show the same moment. `None` if the next search has to ask for it.
+    end: Option<u64>,
+    /// The last operation that the log is known to have dropped.
+    pub(super) dropped_through: u64,
+    /// The indexes among which this run has appended: one range for each time that another run has come between.
+    own: Vec<RangeInclusive<u64>>,
+    /// The scans, each under the hash of its first subject.
+    scans: HashMap<u64, SubjectScan>,
+    /// The key in `scans` for the hash of each subject.
+    scan_of: HashMap<u64, u64>,
+    /// The number of subjects that were left after the last pruning.
+    subjects_kept: usize,
 }
 
 impl Search {
     pub(super) fn new(log: OperationLog) -> Self {
         Self {
             log,
-            next_index: 1,
-            read: None,
-            received: VecDeque::new(),
-            is_in_submission: false,
-            doubt: None,
-            evidence: Evidence::default(),
+            pool: CandidatePool::default(),
+            end: None,
+            dropped_through: 0,
+            own: Vec::new(),
+            scans: HashMap::new(),
+            scan_of: HashMap::new(),
+            subjects_kept: 0,
         }
     }
 
-    pub(super) fn next_index(&self) -> u64 {
-        self.next_index
+    /// The last index that was searched, or appended by this run.
+    pub(super) fn known_through(&self) -> u64 {
+        let own = self.own.last().map(|range| *range.end());
+        self.end.max(own).unwrap_or(0)
     }
 
-    pub(super) fn unproven(&self) -> &Unproven {
-        &self.evidence.unproven
+    pub(super) fn appended_through(&mut self, index: u64) {
+        let first = self.end.unwrap_or(0).saturating_add(1);
+        self.own.pop_if(|range| *range.start() == first);
+        self.own.push(first..=index);
     }
 
-    /// Passes over the operations that this run has appended.
-    pub(super) fn continue_at(&mut self, index: u64) {
-        assert!(
-            self.read.is_none(),
-            "a run appends only after its search has ended"
-        );
-        self.next_index = index;
-        self.doubt = None;
-        self.evidence.forget_submitter();
+    /// The next search also covers what others have appended meanwhile.
+    pub(super) fn refresh(&mut self) {
+        self.end = None;
     }
 
-    /// The copy of the input's next operation; `None` if the log ends without one.
-    pub(super) async fn find(&mut self, wanted: &Operation) -> Result<Option<LoggedOperation>, Error> {
-        let found = if wanted.is_first {
-            self.find_first(wanted).await
-        } else {
-            self.find_next(wanted).await
+    /// Sets `found` of those operations whose original or exact copy the log has.
+    pub(super) async fn find_all(&mut self, operations: &mut [Operation]) -> Result<(), Error> {
+        while let Some(first) = operations.first() {
+            let end = self.end(&first.subject).await?;
+            if end == 0 {
+                break;
+            }
+            self.prune();
+            self.add_scans(operations);
+            for operation in operations
+                .iter_mut()
+                .filter(|operation| operation.found.is_none())
+            {
+                operation.found = self.find(operation, end).await?;
+            }
+            if self.end.is_some() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn end(&mut self, subject: &str) -> Result<u64, Error> {
+        if let Some(end) = self.end {
+            return Ok(end);
+        }
+        let mut selection = Selection::new().last(1);
+        if !subject.is_empty() {
+            selection = selection.subject(subject);
+        }
+        let read = |from| {
+            self.log
+                .read_selected(selection.clone().from_index(from))
+                .collect()
         };
-        found.map_err(|error| match error {
-            Error::NoLongerHeld { .. } => dropped(wanted.line),
-            error => error,
-        })
+        let (history, _) = of_kept(1, read).await?;
+        Ok(*self.end.insert(history.searched_through))
     }
 
-    /// After `find` has ended in doubt: whether the log has an exact copy of one of these operations, which come next in the input.
-    pub(super) async fn has_later_copy(&self, operations: &[Operation]) -> Result<bool, Error> {
-        let from = match &self.doubt {
-            Some(Doubt::Stub(stub)) => stub.index,
-            Some(Doubt::Dropped) => 1,
-            None => return Ok(false),
-        };
-        let mut subjects: Vec<&str> = operations
+    fn add_scans(&mut self, operations: &[Operation]) {
+        let mut new = BTreeMap::new();
+        for operation in operations {
+            let hash = operation.fingerprint.subject;
+            if !self.scan_of.contains_key(&hash) {
+                new.insert(operation.subject.as_str(), hash);
+            }
+        }
+        let unfiltered = Vec::from_iter(new.remove_entry(""));
+        let filtered = Vec::from_iter(new);
+        for group in filtered.chunks(FILTERS_MAX).chain([&unfiltered[..]]) {
+            let Some(&(_, key)) = group.first() else { continue };
+            self.scan_of.extend(group.iter().map(|(_, hash)| (*hash, key)));
+            let subjects = group.iter().map(|(subject, _)| (*subject).to_owned());
+            let scan = SubjectScan {
+                subjects: subjects.filter(|subject| !subject.is_empty()).collect(),
+                next_index: self.dropped_through + 1,
+            };
+            self.scans.insert(key, scan);
+        }
+    }
+
+    /// Forgets the scans that have ended, and whose operations are all claimed.
+    fn prune(&mut self) {
+        if self.scan_of.len() < self.subjects_kept + SUBJECTS_MAX {
+            return;
+        }
+        let unclaimed = self
+            .scan_of
             .iter()
-            .map(|operation| operation.subject.as_str())
-            .collect();
-        if subjects.contains(&"") {
-            return self.has_any_copy(operations, Selection::new(), from).await;
-        }
-        subjects.sort_unstable();
-        subjects.dedup();
-        for group in subjects.chunks(FILTERS_MAX) {
-            let selection = group
-                .iter()
-                .fold(Selection::new(), |selection, subject| selection.subject(*subject));
-            if self.has_any_copy(operations, selection, from).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+            .filter(|(subject, _)| self.pool.has_subject(**subject));
+        let needed: HashSet<u64> = unclaimed.map(|(_, key)| *key).collect();
+        self.scans
+            .retain(|key, scan| needed.contains(key) || Some(scan.next_index) <= self.end);
+        self.scan_of.retain(|_, key| self.scans.contains_key(key));
+        self.subjects_kept = self.scan_of.len();
     }
 
-    async fn has_any_copy(
-        &self,
-        operations: &[Operation],
-        selection: Selection,
-        mut from: u64,
-    ) -> Result<bool, Error> {
-        // A submission that has arrived since `find` says nothing about what that has missed.
-        let is_copy = |logged: &LoggedOperation| {
-            logged.index < self.next_index && operations.iter().any(|operation| operation.has_copy(logged))
-        };
-        let mut read = self.log.read_selected(selection.clone().from_index(from));
+    async fn find(&mut self, wanted: &Operation, end: u64) -> Result<Option<Candidate>, Error> {
+        let key = self.scan_of[&wanted.fingerprint.subject];
         loop {
-            match read.next().await {
-                Ok(Some(batch)) if batch.operations.iter().any(is_copy) => return Ok(true),
-                Ok(Some(_)) => {}
-                Ok(None) => return Ok(false),
-                Err(Error::NoLongerHeld { first_index, .. }) if first_index > from => {
-                    from = first_index;
-                    read = self.log.read_selected(selection.clone().from_index(from));
+            if let Some(found) = self.pool.claim_equal(wanted) {
+                return Ok(Some(found));
+            }
+            if self.scans[&key].next_index > end {
+                break;
+            }
+            self.pool.make_room(wanted, CANDIDATES_MAX);
+            Box::pin(self.read_page(key, end)).await?;
+        }
+        if self.pool.may_have_evicted(wanted) {
+            return Err(Error::Failed(format!(
+                "cannot tell whether the log has line {}, because the input's subjects have more than {CANDIDATES_MAX} other \
+                 operations there: import fewer subjects at a time",
+                wanted.line
+            )));
+        }
+        Ok(self.pool.claim_erased_original(wanted))
+    }
+
+    async fn read_page(&mut self, key: u64, end: u64) -> Result<(), Error> {
+        let limit = (READ_AHEAD / self.scans.len()).clamp(PAGE_OPERATIONS_MIN, PAGE_OPERATIONS_MAX) as u64;
+        let scan = self.scans.get_mut(&key).expect("each subject has a scan");
+        let page = Selection::new()
+            .from_index(scan.next_index)
+            .to_index(end)
+            .limit(limit);
+        let mut read = self
+            .log
+            .read_selected(scan.subjects.iter().fold(page, Selection::subject));
+        let mut count = 0;
+        loop {
+            let batch = match read.next().await {
+                Ok(Some(batch)) => batch,
+                Ok(None) => break,
+                Err(Error::NoLongerHeld { first_index, .. }) if first_index > scan.next_index => {
+                    self.dropped_through = self.dropped_through.max(first_index - 1);
+                    scan.next_index = first_index;
+                    return Ok(());
                 }
                 Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Goes back to the stub of an operation that was imported, although `find` has no copy of it. Fails if there is no stub.
-    pub(super) fn accept_stub(&mut self, wanted: &Operation) -> Result<LoggedOperation, Error> {
-        let Some(Doubt::Stub(stub)) = self.doubt.take() else {
-            return Err(dropped(wanted.line));
-        };
-        self.evidence.forget_submitter();
-        self.pass(&stub);
-        self.accept(wanted, &stub);
-        Ok(*stub)
-    }
-
-    /// Searches all that the cluster still holds, by the index of subjects if possible.
-    async fn find_first(&mut self, wanted: &Operation) -> Result<Option<LoggedOperation>, Error> {
-        let mut selection = Selection::new();
-        if !wanted.subject.is_empty() {
-            selection = selection.subject(&wanted.subject);
-        }
-        let mut from = 1;
-        let mut read = self.log.read_selected(selection.clone().from_index(from));
-        loop {
-            match read.next().await {
-                Ok(Some(batch)) => {
-                    for logged in batch.operations {
-                        if wanted.has_copy(&logged) {
-                            self.pass(&logged);
-                            self.accept(wanted, &logged);
-                            return Ok(Some(logged));
-                        }
-                        self.note_stub(wanted, logged);
-                    }
+            };
+            for logged in &batch.operations {
+                count += 1;
+                scan.next_index = logged.index.saturating_add(1);
+                let is_own = self.own.iter().any(|range| range.contains(&logged.index));
+                if !is_own && logged.subject.is_empty() == scan.subjects.is_empty() {
+                    self.pool.add(logged);
                 }
-                Ok(None) => {
-                    self.next_index = read.searched_through().unwrap_or(0).saturating_add(1).max(from);
-                    return Ok(None);
+                // Names protect only the beginnings of submissions, so the search must not end within one.
+                if logged.index == end && logged.submission_continues {
+                    self.end = None;
                 }
-                Err(Error::NoLongerHeld { first_index, .. }) if first_index > from => {
-                    self.doubt = Some(Doubt::Dropped);
-                    from = first_index;
-                    read = self.log.read_selected(selection.clone().from_index(from));
-                }
-                Err(error) => return Err(error),
             }
         }
-    }
-
-    async fn find_next(&mut self, wanted: &Operation) -> Result<Option<LoggedOperation>, Error> {
-        loop {
-            while let Some(logged) = self.received.pop_front() {
-                self.pass(&logged);
-                if wanted.has_copy(&logged)
-                    || (wanted.has_stub(&logged) && !self.evidence.is_of_another_writer(&logged))
-                {
-                    self.accept(wanted, &logged);
-                    return Ok(Some(logged));
-                }
-                self.note_stub(wanted, logged);
-            }
-            let rest = Selection::new().from_index(self.next_index);
-            let read = self.read.get_or_insert_with(|| self.log.read_selected(rest));
-            if let Some(batch) = read.next().await? {
-                self.received = batch.operations.into();
-                continue;
-            }
-            self.read = None;
-            // Names protect only the beginnings of submissions, so the search must not end within one. The next read has its rest.
-            if !std::mem::take(&mut self.is_in_submission) {
-                return Ok(None);
-            }
+        if count < limit {
+            scan.next_index = end.saturating_add(1);
         }
-    }
-
-    fn note_stub(&mut self, wanted: &Operation, logged: LoggedOperation) {
-        if self.doubt.is_none() && wanted.has_stub(&logged) {
-            self.doubt = Some(Doubt::Stub(Box::new(logged)));
-        }
-    }
-
-    fn accept(&mut self, wanted: &Operation, copy: &LoggedOperation) {
-        self.doubt = None;
-        self.evidence.add(wanted.line, copy);
-    }
-
-    fn pass(&mut self, logged: &LoggedOperation) {
-        if !self.is_in_submission {
-            self.evidence.begin_submission();
-        }
-        self.next_index = logged.index.saturating_add(1);
-        self.is_in_submission = logged.submission_continues;
-    }
-}
-
-/// The error of a run that knows of an earlier one, but cannot read how far that has come.
-///
-/// The last imported line has to go too: without a time it gets another ID in a shorter input, and would be appended again.
-fn dropped(line: u64) -> Error {
-    Error::Failed(format!(
-        "lines of this input were imported before, and the cluster has dropped the operations that show which from line {line} on: find the \
-         last imported operation with `raftctl watch --last 10`, and remove the imported lines, including that one, from the input"
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_advice_leaves_no_imported_line_in_the_input() {
-        assert!(super::dropped(1).to_string().contains("including that one"));
+        Ok(())
     }
 }

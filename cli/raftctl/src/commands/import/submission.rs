@@ -7,7 +7,7 @@ use super::operation::Operation;
 
 /// Appends at least one operation, and returns the index of the first. Returns `None` if another run has used the name for a submission
 /// that may end elsewhere.
-pub(super) async fn append(client: &Client, operations: &mut [Operation]) -> Result<Option<u64>, Error> {
+pub(super) async fn append(client: &Client, operations: &mut [&mut Operation]) -> Result<Option<u64>, Error> {
     loop {
         match attempt(client, operations).await {
             // A cluster below feature level 5 has less room for headers. Version 0.3.0 calls the operation invalid.
@@ -16,17 +16,19 @@ pub(super) async fn append(client: &Client, operations: &mut [Operation]) -> Res
                     .iter()
                     .any(|operation| operation.excess_mark().is_some()) =>
             {
-                operations.iter_mut().for_each(Operation::remove_excess_mark);
+                for operation in &mut *operations {
+                    operation.remove_excess_mark();
+                }
             }
             outcome => return outcome.map_err(Error::from),
         }
     }
 }
 
-async fn attempt(client: &Client, operations: &[Operation]) -> Result<Option<u64>, AppendError> {
+async fn attempt(client: &Client, operations: &[&mut Operation]) -> Result<Option<u64>, AppendError> {
     let first = operations.first().expect("a submission has an operation");
     let name = format!("raftctl-import-{:032x}", first.id);
-    let append = Append::new(operations.iter().map(Operation::to_new));
+    let append = Append::new(operations.iter().map(|operation| operation.to_new()));
     // A session outlasts a key. It shows that the input was imported before, also after its first copy was erased or dropped.
     let outcome = if first.is_first {
         client.session(name, 1)?.append(append).await

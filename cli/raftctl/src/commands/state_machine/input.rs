@@ -40,7 +40,7 @@ pub(super) fn read(arguments: &TestArgs) -> Result<Input, Failure> {
 /// The operations in a line, without ticks and outputs: the test makes its own.
 fn operations_of(line: &[u8], is_json: bool) -> anyhow::Result<Vec<AppliedOperation>> {
     let mut operations = if is_json {
-        json_line::operations(line).map_err(|error| anyhow!("{error}"))?
+        json_line::operations(line)?
     } else {
         vec![AppliedOperation {
             data: Bytes::copy_from_slice(line),
@@ -91,7 +91,7 @@ fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> an
         );
     }
     lines
-        .map(|(line, number)| parse(line).map_err(|problem| anyhow!("line {number}: {problem}")))
+        .map(|(line, number)| parse(line).map_err(|problem| anyhow!("line {number}: {problem:#}")))
         .collect()
 }
 

@@ -156,6 +156,26 @@ async fn tenants_share_a_log() {
         assert!(finished.code == code && said.contains(words), "{said}");
     }
     narrowed_rules_end_streams_and_pulls(&cluster, follower, &certificates).await;
+    tenant_continues_an_import(cluster.address(follower), &certificates).await;
+}
+
+async fn tenant_continues_an_import(at: Address, certificates: &Certificates) {
+    let command = "--cert=DIR/client-acme.crt --key=DIR/client-acme.key import -";
+    let arguments = raftctl_arguments(at, certificates, command);
+    for (lines, counts) in [(2, ", 0 already"), (4, ", 2 already")] {
+        let line =
+            |number: u32| json!({"subject": format!("acme/{number}"), "data": "old"}).to_string() + "\n";
+        let input: String = (0..lines).map(line).collect();
+        let finished = process::run(binaries::path("raftctl"), &arguments, input.as_bytes()).await;
+        finished.expect(
+            0,
+            &[
+                "2 operations imported",
+                counts,
+                "this cluster drops old operations",
+            ],
+        );
+    }
 }
 
 async fn submissions_are_checked_one_by_one(at: Address, certificates: &Certificates) {

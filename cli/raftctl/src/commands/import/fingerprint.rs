@@ -1,0 +1,95 @@
+//! What an original, its line in an export, and all its copies have in common. Pure.
+
+use std::{borrow::Cow, collections::BTreeMap};
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::json_fields::Quoting;
+use crate::original_time::{self, ORIGINAL_TIME};
+
+/// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
+pub(super) const IMPORT_ID: &str = "import-id";
+/// An import adds the first two headers, and a node may drop the others from a CloudEvent.
+const NOT_CONTENT: [&str; 4] = [ORIGINAL_TIME, IMPORT_ID, "traceparent", "tracestate"];
+/// Origins from here on are hashes of an `import-id`, and lower ones are times.
+pub(super) const FIRST_ID_ORIGIN: u64 = 1 << 63;
+const STUB_CONTENT: u64 = 0;
+
+/// The order of the fields keeps the fingerprints of one subject, and those of one content, together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Fingerprint {
+    /// The hash of the subject.
+    pub(super) subject: u64,
+    /// The hash of data and headers.
+    pub(super) content: u64,
+    /// The time in the first log, or the hash of the `import-id`.
+    pub(super) origin: u64,
+}
+
+impl Fingerprint {
+    pub(super) fn new(
+        subject: &str,
+        headers: &BTreeMap<String, String>,
+        data: &[u8],
+        time_micros: u64,
+    ) -> Self {
+        let mut content = xxh3_64(&without_spacing(data));
+        for (name, value) in headers
+            .iter()
+            .filter(|(name, _)| !NOT_CONTENT.contains(&name.as_str()))
+        {
+            content = xxh3_64_with_seed(name.as_bytes(), content);
+            content = xxh3_64_with_seed(&without_spacing(value.as_bytes()), content);
+        }
+        let id = |text: &String| xxh3_64(text.as_bytes()) | FIRST_ID_ORIGIN;
+        let origin = headers
+            .get(IMPORT_ID)
+            .map(id)
+            .or_else(|| original_time::micros(headers));
+        // A header that is no time still stays the same in every copy.
+        let origin = origin.or_else(|| headers.get(ORIGINAL_TIME).map(id));
+        Self {
+            subject: xxh3_64(subject.as_bytes()),
+            content: content.max(STUB_CONTENT + 1),
+            origin: origin.unwrap_or(time_micros),
+        }
+    }
+
+    /// The fingerprint of a stub with the same subject.
+    pub(super) fn stub(self) -> Self {
+        Self {
+            content: STUB_CONTENT,
+            ..self
+        }
+    }
+
+    pub(super) fn at(self, origin: u64) -> Self {
+        Self { origin, ..self }
+    }
+}
+
+/// A tool that cuts a part out of an export, such as jq, changes the spaces in JSON.
+fn without_spacing(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let mut bytes = Cow::Borrowed(bytes);
+    if matches!(*bytes, [b'{', .., b'}'] | [b'[', .., b']']) && bytes.contains(&b' ') {
+        let mut quoting = Quoting::Outside;
+        bytes.to_mut().retain(|byte| {
+            quoting = quoting.after(char::from(*byte));
+            quoting != Quoting::Outside || !byte.is_ascii_whitespace()
+        });
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_spaces_between_the_tokens_of_json_do_not_count() {
+        let of = |data: &str| Fingerprint::new("s", &BTreeMap::new(), data.as_bytes(), 1);
+        assert_eq!(of(r#"{"a": [1, 2]}"#), of(r#"{"a":[1,2]}"#));
+        assert_ne!(of(r#"["a b"]"#), of(r#"["ab"]"#));
+        assert_ne!(of("a b"), of("ab"));
+    }
+}

@@ -1,0 +1,29 @@
+//! CloudEvents in JSON. They become the same operations as over HTTP, so that `raftctl deliver` passes them on.
+
+use anyhow::Result;
+
+use super::{InputNotes, SourceEvent};
+use crate::{
+    json_fields::{JsonFields, on_one_line},
+    text,
+};
+
+pub(super) fn read(mut fields: JsonFields<'_>, json: &[u8], notes: &mut InputNotes) -> Result<SourceEvent> {
+    for name in ["specversion", "id", "source", "type"] {
+        fields.take_required(name)?;
+    }
+    let operation = raftlog_http_api::cloud_event_operation(on_one_line(str::from_utf8(json)?).into())
+        .map_err(|why| anyhow::Error::msg(text::printable(why.as_bytes())))?;
+    let mut event = SourceEvent {
+        has_id: true,
+        ..SourceEvent::default()
+    };
+    event.take_time(&mut fields, "time")?;
+    event.printed.subject = operation.subject;
+    event.printed.data = operation.data;
+    for (name, value) in operation.headers {
+        event.add_header(&name, &name, value)?;
+    }
+    notes.without_data += u64::from(!fields.has_any(&["data", "data_base64"]));
+    Ok(event)
+}

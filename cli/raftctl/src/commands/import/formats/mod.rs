@@ -1,0 +1,144 @@
+//! Recognizes the format of a record, and reads its events. Pure.
+
+mod cloud_events;
+mod event;
+mod jetstream;
+mod kurrentdb;
+mod message_db;
+mod order;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum;
+use serde::Serialize;
+
+use crate::{
+    json_fields::JsonFields,
+    json_line::{self, LineContent},
+};
+pub(super) use event::SourceEvent;
+pub(super) use order::OutOfOrder;
+use order::StreamOrder;
+
+/// An operation cannot be empty. `POST /v1/cloudevents` stores the same text.
+const NO_DATA: &str = "null";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum InputFormat {
+    Raftlog,
+    #[value(aliases = ["kurrent", "eventstoredb"])]
+    Kurrentdb,
+    #[value(alias = "messagedb")]
+    MessageDb,
+    #[value(alias = "nats")]
+    Jetstream,
+    Cloudevents,
+}
+
+impl InputFormat {
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            Self::Raftlog => "operations (--format raftlog)",
+            Self::Kurrentdb => "an export of KurrentDB (--format kurrentdb)",
+            Self::MessageDb => "an export of Message DB (--format message-db)",
+            Self::Jetstream => "an export of JetStream, with data in base64 (--format jetstream)",
+            Self::Cloudevents => "CloudEvents (--format cloudevents)",
+        }
+    }
+}
+
+/// What the user has to know about the way in which records were read.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct InputNotes {
+    pub(super) formats: BTreeSet<InputFormat>,
+    pub(super) ignored_fields: BTreeSet<String>,
+    /// The number of events of other stores that have no subject.
+    pub(super) without_subject: u64,
+    /// The number of those that have no data.
+    pub(super) without_data: u64,
+}
+
+impl InputNotes {
+    fn ignore(&mut self, rest: JsonFields<'_>) {
+        self.ignored_fields.extend(rest.into_rest().map(|(name, _)| name));
+    }
+}
+
+pub(super) struct RecordDecoder {
+    chosen: Option<InputFormat>,
+    previous: Option<InputFormat>,
+    order: StreamOrder,
+}
+
+impl RecordDecoder {
+    pub(super) fn new(chosen: Option<InputFormat>) -> Self {
+        Self {
+            chosen,
+            previous: None,
+            order: StreamOrder::default(),
+        }
+    }
+
+    pub(super) fn decode(&mut self, record: &[u8], notes: &mut InputNotes) -> Result<Vec<SourceEvent>> {
+        let Some(json) = json_line::json_of(record) else {
+            return Ok(Vec::new());
+        };
+        let fields = JsonFields::parse(json)?;
+        let format = self.chosen.unwrap_or_else(|| self.recognize(&fields));
+        let is_first_guess = self.chosen.is_none() && self.previous.is_none();
+        ensure!(
+            !(is_first_guess && format == InputFormat::Jetstream && jetstream::is_ambiguous(&fields)),
+            "`data` may be text, or base64 from JetStream: give --format raftlog or --format jetstream"
+        );
+        self.previous = Some(format);
+        notes.formats.insert(format);
+        let events = match format {
+            InputFormat::Raftlog => {
+                let content = LineContent::for_import(fields)?;
+                notes.ignored_fields.extend(content.ignored_fields);
+                return Ok(content.operations.into_iter().map(SourceEvent::from).collect());
+            }
+            InputFormat::Kurrentdb => kurrentdb::read(fields, notes),
+            InputFormat::MessageDb => message_db::read(fields, notes).map(|event| vec![event]),
+            InputFormat::Jetstream => jetstream::read(fields, notes).map(|event| vec![event]),
+            InputFormat::Cloudevents => cloud_events::read(fields, json, notes).map(|event| vec![event]),
+        };
+        let mut events = events.with_context(|| format!("read as {}", format.description()))?;
+        for event in events
+            .iter_mut()
+            .filter(|event| !event.is_internal && !event.printed.erased)
+        {
+            self.order.check(event)?;
+            notes.without_subject += u64::from(event.printed.subject.is_empty());
+            if event.printed.data.is_empty() {
+                event.printed.data = NO_DATA.into();
+                notes.without_data += 1;
+            }
+        }
+        Ok(events)
+    }
+
+    /// A record without clear signs has the format of the previous one, so that a missing field is an error.
+    fn recognize(&self, fields: &JsonFields<'_>) -> InputFormat {
+        let has_subject = fields.has("subject");
+        if fields.object("headers").is_some() {
+            InputFormat::Raftlog
+        } else if fields.has("specversion") {
+            InputFormat::Cloudevents
+        } else if !has_subject && kurrentdb::is_recognized(fields) {
+            InputFormat::Kurrentdb
+        } else if !has_subject && fields.has("stream_name") {
+            InputFormat::MessageDb
+        } else if jetstream::is_recognized(fields)
+            || (self.previous != Some(InputFormat::Raftlog) && jetstream::is_likely(fields))
+        {
+            InputFormat::Jetstream
+        } else {
+            self.previous.unwrap_or(InputFormat::Raftlog)
+        }
+    }
+}
