@@ -31,48 +31,100 @@ pub(super) struct Matches {
 }
 
 impl Matches {
-    /// Reads the selected operations. An erasure from index 0 is known to have none.
+    /// Reads the selected operations, and counts those whose index passes the filter. An erasure from index 0 is known to have none.
     pub(super) async fn count(
         common: &Common,
         client: &Client,
         erasure: &Erasure,
         timeout: Duration,
+        filter: impl Fn(u64) -> bool,
     ) -> Result<Self, Failure> {
         if erasure.from == 0 {
             return Ok(Self::default());
         }
-        // A refused call would be a line in the audit log.
-        if common.lacks_read {
-            return Err(Failure::failed(
-                "counting needs the permission read: give the credentials of a client that has it",
-            ));
-        }
+        check_permission(common)?;
         let mut counter = Counter::default();
         for consumer in client.list_consumers().await? {
             counter.backlogs.push(Backlog::of(client, consumer).await?);
         }
-        let replicators = replicators::find_any(common, timeout).await?;
-        let log = common.log_of(
-            replicators,
-            Options {
-                timeout,
-                ..Options::default()
-            },
-        )?;
-        let mut first = erasure.from;
-        for mut part in parts(erasure) {
-            part.from = part.from.max(first);
-            while let Err(error) = counter.read(&log, &part).await {
-                match error {
-                    Error::NoLongerHeld { first_index, .. } if first_index > part.from => first = first_index,
-                    error => return Err(error.into()),
-                }
-                eprintln!("raftctl: counting from index {first}, where the history of the members begins");
-                part.from = first;
+        visit(common, erasure, timeout, |operation| {
+            if filter(operation.index) {
+                counter.add(operation);
             }
-        }
+        })
+        .await?;
         Ok(counter.matches)
     }
+}
+
+/// A refused call would be a line in the audit log.
+fn check_permission(common: &Common) -> Result<(), Failure> {
+    if common.lacks_read {
+        return Err(Failure::failed(
+            "counting needs the permission read: give the credentials of a client that has it",
+        ));
+    }
+    Ok(())
+}
+
+/// Shows each selected operation to the visitor, in no certain order. Returns the index from which on the members had them.
+pub(super) async fn visit(
+    common: &Common,
+    erasure: &Erasure,
+    timeout: Duration,
+    mut visitor: impl FnMut(&LoggedOperation),
+) -> Result<u64, Failure> {
+    check_permission(common)?;
+    let replicators = replicators::find_any(common, timeout).await?;
+    let log = common.log_of(
+        replicators,
+        Options {
+            timeout,
+            ..Options::default()
+        },
+    )?;
+    let mut visited = Mask::default();
+    let mut first = erasure.from;
+    for mut part in parts(erasure) {
+        part.from = part.from.max(first);
+        while let Err(error) = Box::pin(visit_part(&log, &part, &visited, &mut visitor)).await {
+            match error {
+                Error::NoLongerHeld { first_index, .. } if first_index > part.from => first = first_index,
+                error => return Err(error.into()),
+            }
+            eprintln!("raftctl: counting from index {first}, where the history of the members begins");
+            part.from = first;
+        }
+        visited.add(&part);
+    }
+    Ok(first)
+}
+
+async fn visit_part(
+    log: &OperationLog,
+    part: &Erasure,
+    visited: &Mask,
+    visitor: &mut impl FnMut(&LoggedOperation),
+) -> Result<(), Error> {
+    if part.range().is_empty() {
+        return Ok(());
+    }
+    let selection = Selection::new().from_index(part.from).to_index(part.through);
+    let selection = part.subjects.iter().fold(selection, Selection::subject);
+    let selection = part.prefixes.iter().fold(selection, Selection::prefix);
+    let bar = progress_bar("counting {bar:40} index {pos} of {len}", part.through);
+    let mut read = log.read_selected(selection);
+    while let Some(batch) = read.next().await? {
+        for operation in &batch.operations {
+            let index = OperationIndex(operation.index);
+            if part.selects(index, &operation.subject) && !visited.selects(index, &operation.subject) {
+                visitor(operation);
+            }
+        }
+        bar.set_position(read.searched_through().unwrap_or(0));
+    }
+    bar.finish_and_clear();
+    Ok(())
 }
 
 /// Splits an erasure into parts that one read can find.
@@ -115,35 +167,9 @@ struct Counter {
     matches: Matches,
     backlogs: Vec<Backlog>,
     subject_hashes: HashSet<u64>,
-    /// The parts so far, so that no operation counts twice.
-    counted: Mask,
 }
 
 impl Counter {
-    async fn read(&mut self, log: &OperationLog, part: &Erasure) -> Result<(), Error> {
-        if part.range().is_empty() {
-            return Ok(());
-        }
-        let selection = Selection::new().from_index(part.from).to_index(part.through);
-        let selection = part.subjects.iter().fold(selection, Selection::subject);
-        let selection = part.prefixes.iter().fold(selection, Selection::prefix);
-        let bar = progress_bar("counting {bar:40} index {pos} of {len}", part.through);
-        let mut read = log.read_selected(selection);
-        while let Some(batch) = read.next().await? {
-            for operation in &batch.operations {
-                let index = OperationIndex(operation.index);
-                if part.selects(index, &operation.subject) && !self.counted.selects(index, &operation.subject)
-                {
-                    self.add(operation);
-                }
-            }
-            bar.set_position(read.searched_through().unwrap_or(0));
-        }
-        bar.finish_and_clear();
-        self.counted.add(part);
-        Ok(())
-    }
-
     fn add(&mut self, operation: &LoggedOperation) {
         let matches = &mut self.matches;
         if operation.erased {

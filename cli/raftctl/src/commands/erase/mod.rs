@@ -2,6 +2,7 @@
 
 mod archive;
 mod matches;
+mod plan;
 mod status;
 mod waiting;
 
@@ -24,12 +25,14 @@ use crate::{
 };
 use archive::Archive;
 use matches::Matches;
+use plan::ErasurePlan;
 use status::{State, Status};
 
 /// Time limit for each call, unless `--timeout` is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct EraseArgs {
     /// Erase the operations with this subject; may be repeated, and combined with --prefix and --index
     #[arg(long = "subject", value_name = "SUBJECT", value_parser = subject)]
@@ -44,6 +47,9 @@ pub(crate) struct EraseArgs {
     /// minutes, and 6months six months
     #[arg(long, value_name = "TIME|DURATION", value_parser = past_time)]
     before: Option<SystemTime>,
+    /// With --before, also erase imported operations whose header `original-time` is that early
+    #[arg(long, requires = "before")]
+    original_time: bool,
     /// Erase nothing, and only count
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     dry_run: bool,
@@ -100,10 +106,12 @@ impl EraseArgs {
 #[derive(Serialize)]
 struct Outcome {
     dry_run: bool,
-    /// The index of the `$erase` operation, if one was appended.
+    /// The index of the `$erase` operation, if one was appended; of the last, if there are several.
     index: Option<u64>,
     /// No later operation is selected.
     through: u64,
+    /// The number of selected operations that are old enough only by their original time, if that could be checked.
+    old_imports: Option<u64>,
     /// Absent if the operations could not be read.
     #[serde(flatten)]
     matches: Option<Matches>,
@@ -140,7 +148,12 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
         ..selection
     };
     let archive = Archive::open(common, arguments).await?;
-    let matches = match Matches::count(common, &client, &erasure, arguments.call_timeout()).await {
+    let plan = ErasurePlan::new(common, &client, arguments, erasure).await?;
+    let erasure = plan.span.clone();
+    let counting = Matches::count(common, &client, &erasure, arguments.call_timeout(), |index| {
+        plan.erases(index)
+    });
+    let matches = match counting.await {
         Ok(matches) => Some(matches),
         Err(Failure::Exit { message, .. }) if !arguments.dry_run => {
             print_warning(&format!("cannot count the operations: {message}"));
@@ -151,7 +164,8 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
     let mut outcome = Outcome {
         dry_run: arguments.dry_run,
         index: None,
-        through: range.through,
+        through: erasure.through,
+        old_imports: plan.old_imports,
         matches,
         status: None,
     };
@@ -159,11 +173,11 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
         common.output,
         &matches::describe(outcome.matches.as_ref(), &erasure),
     );
-    if range.first_index == 0 {
+    if erasure.from == 0 {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
     // Stubs are erased again, because after a recovery or a restore, other copies may have their data.
-    if !arguments.dry_run && range.first_index > 0 {
+    if !arguments.dry_run && erasure.from > 0 {
         if !arguments.yes {
             confirmation::ask(common.output, "nothing was erased", || {
                 eprintln!(
@@ -176,16 +190,10 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
             let last = outcome
                 .matches
                 .as_ref()
-                .map_or(range.through, |matches| matches.last_index);
+                .map_or(erasure.through, |matches| matches.last_index);
             archive.wait_for(last, arguments.timeout).await?;
         }
-        let mut request = EraseRequest {
-            through: range.through,
-
-            ..arguments.request()
-        };
-        request.indexes.retain(|index| *index <= range.through);
-        let index = client.erase(request).await?.index;
+        let index = plan.commit(&client).await?;
         tell(
             common.output,
             &format!("Erasure {index} is committed: reads return stubs from now on."),
