@@ -43,7 +43,7 @@ impl Printed {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum LinePurpose {
     Import,
     /// It needs no time. `operation` and `operation_hex` override the other data, as scripts for raftctl 0.3.0 change only those.
     StateMachine,
@@ -60,7 +60,7 @@ pub(crate) struct LineContent {
 pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>> {
     let mut content = LineContent::default();
     if let Some(json) = json_of(line) {
-        content.add(JsonFields::parse(json)?, Purpose::StateMachine, 0)?;
+        content.add(JsonFields::parse(json)?, LinePurpose::StateMachine, 0)?;
     }
     let whole = content.operations.into_iter().filter(|printed| !printed.erased);
     let applied = whole.map(|printed| AppliedOperation {
@@ -84,11 +84,11 @@ pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
 impl LineContent {
     pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
         let mut content = Self::default();
-        content.add(fields, Purpose::Import, 0)?;
+        content.add(fields, LinePurpose::Import, 0)?;
         Ok(content)
     }
 
-    fn add(&mut self, mut fields: JsonFields<'_>, purpose: Purpose, depth: usize) -> Result<()> {
+    fn add(&mut self, mut fields: JsonFields<'_>, purpose: LinePurpose, depth: usize) -> Result<()> {
         ensure!(depth <= NESTING_MAX, "its `operations` are nested too deeply");
         // A list of subjects has the whole operation here.
         if let Some(inner) = fields.object("operation").filter(|inner| inner.has("index")) {
@@ -109,12 +109,12 @@ impl LineContent {
     }
 }
 
-fn take_operation(fields: &mut JsonFields<'_>, purpose: Purpose) -> Result<Option<Printed>> {
+fn take_operation(fields: &mut JsonFields<'_>, purpose: LinePurpose) -> Result<Option<Printed>> {
     ensure!(
         !fields.has("leader_address"),
         "the answer of `submit` has only shortened data: export with `raftctl watch -o json`"
     );
-    if purpose == Purpose::StateMachine {
+    if purpose == LinePurpose::StateMachine {
         fields.discard(&["time"]);
         if fields.has_any(&["operation", "operation_hex"]) {
             fields.discard(&["data", "data_base64"]);

@@ -99,7 +99,7 @@ impl OldImports {
     }
 }
 
-/// What a command erases: a range of its selection, and single imported operations after that.
+/// The operations that a command erases: a range of its selection, and single imported operations after that.
 pub(super) struct ErasurePlan {
     /// The selection, from the first to the last operation that is erased. It begins at index 0 if nothing matches.
     pub(super) span: Erasure,

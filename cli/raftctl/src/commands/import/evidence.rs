@@ -39,7 +39,7 @@ impl Unproven {
 #[derive(Default)]
 pub(super) struct Evidence {
     pub(super) unproven: Unproven,
-    /// What stands for the previous line, unless that was missing.
+    /// The operation that stands for the previous line, unless that was missing.
     previous: Option<Candidate>,
     /// The submitter of the last exact copy.
     submitter_hash: Option<u64>,

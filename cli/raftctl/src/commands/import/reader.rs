@@ -58,7 +58,7 @@ pub(super) fn start(file: Arc<File>, format: Option<InputFormat>) -> Result<mpsc
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
     let read = move || {
         let mut file = &*file;
-        let mut reader = Reader::new(file, format);
+        let mut reader = InputReader::new(file, format);
         loop {
             let mut part = reader.read_part();
             part.offset = file.stream_position().unwrap_or(0);
@@ -74,14 +74,14 @@ pub(super) fn start(file: Arc<File>, format: Option<InputFormat>) -> Result<mpsc
         .map_err(|error| Error::Failed(format!("cannot start a thread: {error}; see ulimit -u")))
 }
 
-struct Reader<'a> {
+struct InputReader<'a> {
     source: Box<dyn Read + 'a>,
     splitter: RecordSplitter,
     decoder: RecordDecoder,
     sequence: Sequence,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> InputReader<'a> {
     fn new(source: impl Read + 'a, format: Option<InputFormat>) -> Self {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
         // The next read reports an error.
@@ -157,7 +157,7 @@ mod tests {
 
     /// The IDs of all operations, and the end of the input.
     fn read(source: impl Read) -> (Vec<u128>, Result<(), Error>) {
-        let mut reader = Reader::new(source, None);
+        let mut reader = InputReader::new(source, None);
         let mut ids = Vec::new();
         loop {
             let part = reader.read_part();

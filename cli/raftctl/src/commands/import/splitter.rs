@@ -10,7 +10,7 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum State {
+enum SplitterState {
     #[default]
     Between,
     Object,
@@ -19,7 +19,7 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct RecordSplitter {
-    state: State,
+    state: SplitterState,
     record: Vec<u8>,
     /// The number of open braces in the record.
     depth: usize,
@@ -58,15 +58,15 @@ impl RecordSplitter {
                 "it lacks its closing brace, or is longer than {RECORD_BYTES_MAX} bytes, which no operation needs"
             );
             let is_complete = match self.state {
-                State::Between => self.begin(*byte).map(|()| false)?,
-                State::Object => self.continue_object(*byte),
-                State::OtherLine => self.continue_line(*byte),
+                SplitterState::Between => self.begin(*byte).map(|()| false)?,
+                SplitterState::Object => self.continue_object(*byte),
+                SplitterState::OtherLine => self.continue_line(*byte),
             };
             if *byte == b'\n' {
                 self.line_ends += 1;
             }
             if is_complete {
-                self.state = State::Between;
+                self.state = SplitterState::Between;
                 self.bytes = 0;
                 return Ok(Some(std::mem::take(&mut self.record)));
             }
@@ -95,7 +95,7 @@ impl RecordSplitter {
             }
             (b']', true) => self.is_in_array = false,
             (b'{', _) => {
-                self.state = State::Object;
+                self.state = SplitterState::Object;
                 self.element += 1;
                 self.continue_object(byte);
             }
@@ -104,7 +104,7 @@ impl RecordSplitter {
                 bail!("it is not a JSON object");
             }
             (_, false) => {
-                self.state = State::OtherLine;
+                self.state = SplitterState::OtherLine;
                 self.record.push(byte);
             }
         }
@@ -128,7 +128,7 @@ impl RecordSplitter {
         self.record.push(byte);
         if self.record == BYTE_ORDER_MARK {
             self.record.clear();
-            self.state = State::Between;
+            self.state = SplitterState::Between;
         }
         byte == b'\n'
     }

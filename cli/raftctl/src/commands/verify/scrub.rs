@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{Lookup, RESULTS_INTERVAL, Statuses, join_all};
 
-/// What is known about the chunks of a member.
+/// The known state of a member's chunks.
 #[derive(Debug, Serialize)]
 pub(super) struct ChunksView {
     node: u32,

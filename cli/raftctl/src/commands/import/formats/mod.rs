@@ -51,7 +51,7 @@ impl InputFormat {
     }
 }
 
-/// What the user has to know about the way in which records were read.
+/// Notes for the user about the way in which records were read.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct InputNotes {
     pub(super) formats: BTreeSet<InputFormat>,
