@@ -201,7 +201,7 @@ install_openapi_generator() {
   local plugin=org.apache.maven.plugins:maven-dependency-plugin:3.8.1 library
   mvn --quiet --batch-mode $plugin:copy -Dartifact=org.openapitools:openapi-generator-cli:7.27.0 -Dmdep.stripVersion -DoutputDirectory="$prefix"
   for library in okhttp-gson restclient; do
-    java -jar "$prefix/openapi-generator-cli.jar" generate -i node/http-api/src/openapi.json -g java --library $library \
+    java -jar "$prefix/openapi-generator-cli.jar" generate -i node/server/http-api/src/openapi.json -g java --library $library \
       -o "$prefix/$library" --global-property supportingFiles=pom.xml >/dev/null
     mvn --quiet --batch-mode --file "$prefix/$library" $plugin:copy-dependencies -DincludeScope=compile -DoutputDirectory="$prefix/$library/jars"
   done

@@ -17,8 +17,8 @@ def order(change, passes=None):
 class Selection(unittest.TestCase):
     def test_a_file_affects_the_parts_that_depend_on_it(self):
         for file, affected, unaffected in [
-            ("node/raft/src/lib.rs", "kubernetes:life", "platform"),
-            ("node/core/src/lib.rs", "kubernetes:storage,deletion", "platform"),
+            ("node/server/raft/src/lib.rs", "kubernetes:life", "platform"),
+            ("node/server/core/src/lib.rs", "kubernetes:storage,deletion", "platform"),
             ("node/server/src/lib.rs", "kubernetes:upgrades", "platform"),
             ("node/server/src/lib.rs", "watermill", "platform"),
             ("common/time/src/lib.rs", "planted:2of2", "platform"),
@@ -38,7 +38,7 @@ class Selection(unittest.TestCase):
     def test_the_nearest_parts_follow_the_long_tests(self):
         for file, nearest in [
             (
-                "node/raft/src/lib.rs",
+                "node/server/raft/src/lib.rs",
                 ["planted:1of2", "planted:2of2", "kubernetes:failover"],
             ),
             ("common/tls/src/lib.rs", ["kubernetes:security,rotation"]),
@@ -47,7 +47,7 @@ class Selection(unittest.TestCase):
                 "tests/kubernetes/tests/main/copies.rs",
                 ["kubernetes:copies,rewinds", "kubernetes:rest"],
             ),
-            ("cli/console/src/lib.rs", ["external:browser"]),
+            ("cli/web-ui/src/lib.rs", ["external:browser"]),
             ("sdk/go/worker.go", ["watermill"]),
             ("deploy/local", ["kind:local"]),
         ]:

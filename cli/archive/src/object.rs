@@ -32,8 +32,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::OperationPosition;
 use raftlog_time::UnixMicros;
-use replicate_log::OperationPosition;
 
 /// Length of the part of a head that all versions have.
 pub const HEAD_BYTES: usize = 88;

@@ -1,6 +1,6 @@
 //! raft-replicator: holds the committed operations of its node and executes them in order.
 //!
-//! This crate joins the [log](raftlog_replicator_log) and the [executors](raftlog_replicator_executors) with the stream of the node.
+//! This crate joins the [log](raftlog_history) and the [executors](raftlog_executors) with the stream of the node.
 //! [`core`] does so as a pure state machine. `runtime` runs it: gRPC for the node and for clients, a thread for the disk, health and metrics.
 
 pub mod core;

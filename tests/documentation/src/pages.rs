@@ -97,11 +97,9 @@ fn table(name: &str) -> Result<String, String> {
         "metrics-servers" => metrics::table(&["raftlog-net", "raftlog-telemetry"])?,
         "metrics-security" => metrics::table(&["raftlog-access", "raftlog-tls"])?,
         "metrics-raft-node" => metrics::table(&["raft-node", "raftlog-http-api"])?,
-        "metrics-raft-replicator" => metrics::table(&[
-            "raft-replicator",
-            "raftlog-replicator-executors",
-            "raftlog-replicator-log",
-        ])?,
+        "metrics-raft-replicator" => {
+            metrics::table(&["raft-replicator", "raftlog-executors", "raftlog-history"])?
+        }
         "metrics-raft-operator" => metrics::table(&["raft-operator"])?,
         "metrics-archiver" => metrics::table(&["raftctl"])?,
         "metrics-deliver" => metrics::table(&["raftlog-push"])?,

@@ -16,7 +16,7 @@ const TESTED_ALONE: [&str; 11] = [
     "raftlog-client",
     "raftctl",
     "raftlog-load",
-    "replicate-log",
+    "raftlog-replicate-log",
     "state-machine",
 ];
 

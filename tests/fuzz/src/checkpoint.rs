@@ -2,9 +2,9 @@
 //!
 //! The input changes the log's own checkpoint by an exclusive or, and may make it longer. The file then gets a valid CRC.
 
+use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, FileName, Wal, WalOptions};
 

@@ -17,8 +17,8 @@ use raftlog_consumers::{
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{ConsumersControl, ToReplicator};
 use raftlog_time::{Time, UnixMicros};
-use replicate_log::{ConsumersControl, ToReplicator};
 
 use crate::{Chunk, chunks};
 

@@ -7,10 +7,10 @@
 use bytes::Bytes;
 use raftlog_application::entry::Entry;
 use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_history::OperationRecord;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 
 /// The log index of replicated states.

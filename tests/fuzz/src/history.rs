@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_chunk::ChunkBuilder;
-use replicate_log::{Operation, OperationPosition, erasure::STUB_DATA};
+use raftlog_replicate_log::{Operation, OperationPosition, erasure::STUB_DATA};
 
 /// The layout of a chunk with one block.
 const PAGE_CRC: usize = 94;

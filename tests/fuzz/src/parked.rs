@@ -3,5 +3,5 @@
 
 /// The target.
 pub fn parked(data: &[u8]) {
-    raftlog_replicator_executors::fuzz_parked_file(data);
+    raftlog_executors::fuzz_parked_file(data);
 }

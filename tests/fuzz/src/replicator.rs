@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::attributes::Attributes;
 use raftlog_application::entry::running_hash;
+use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
+use raftlog_history::{LogConfig, OperationRecord, Retention};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
     Config, Effect, Event, FetchId, Operation, ReadIndexId, Replicator, StreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
-use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
-use raftlog_replicator_log::{LogConfig, OperationRecord, Retention};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Op, OpId, Wal, WalOptions};

@@ -3,5 +3,5 @@
 
 /// The target.
 pub fn subjects(data: &[u8]) {
-    raftlog_replicator_log::subjects::fuzzing::subject_file(data);
+    raftlog_history::subjects::fuzzing::subject_file(data);
 }

@@ -6,9 +6,9 @@
 
 use bytes::Bytes;
 use raftlog_application::entry::{Entry, Payload};
+use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::fuzzing::{segment, segment_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Record, Visit, Wal, WalEvent, WalOptions};

@@ -2,14 +2,14 @@
 
 use raftlog_application::entry::Entry;
 use raftlog_core::{HistoryStart, Node, NodeConfig};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator_log::LogConfig;
+use raftlog_replicate_log::Operation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Visit, Wal, WalOptions};
 use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use replicate_log::Operation;
 
 /// The operations in the directory of one process.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl DurableLog {
             retain_all: true,
             ..LogConfig::new(node)
         };
-        let (_, mut log, state) = raftlog_replicator_log::open(&config, disk, random)?;
+        let (_, mut log, state) = raftlog_history::open(&config, disk, random)?;
         let mut found = Self {
             after: state.base.index,
             operations: Vec::new(),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
 use raftlog_storage::FileName;
-use replicate_log::Operation;
-use replicate_log::erasure::{ERASE_SUBJECT, Erasure};
 
 use crate::secrets;
 use crate::submissions::Submissions;

@@ -10,11 +10,11 @@ use raftlog_core::{
     Committed, Condition, CopyRequest, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
     PeerReport, Refusal, RequestId, SnapshotPart,
 };
+use raftlog_history::{Compression, Search};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
-use raftlog_replicator_log::{Compression, Search};
+use raftlog_replicate_log::CopiedOperations;
 use raftlog_time::Time;
-use replicate_log::CopiedOperations;
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;

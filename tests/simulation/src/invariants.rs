@@ -14,8 +14,8 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
+use raftlog_replicate_log::Operation;
 use raftlog_time::UnixMicros;
-use replicate_log::Operation;
 
 use crate::erasures::Erasures;
 use crate::for_all::{ForAll, SeenProgress};
@@ -1558,7 +1558,8 @@ mod tests {
                 states: vec![state],
                 ..Invariants::default()
             };
-            let outputs = replicate_log::Outputs::new(0, numbers.iter().copied().map(output).collect());
+            let outputs =
+                raftlog_replicate_log::Outputs::new(0, numbers.iter().copied().map(output).collect());
             let submission = Submission::new(
                 outputs.operations.unwrap(),
                 Submitter::state_machine(),

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftlog_executors::scheduler::Takeover;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator_executors::scheduler::Takeover;
 
 use crate::verdict::{Verdict, demand};
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
+use raftlog_replicate_log::{Operation, ToReplicator};
 use raftlog_replicator::core::{Replicator, StreamId};
 use raftlog_time::Time;
-use replicate_log::{Operation, ToReplicator};
 
 use crate::clock::Clock;
 use crate::cluster::{Process, Turn};

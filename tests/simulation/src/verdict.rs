@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftlog_raft::ids::NodeNumber;
-use replicate_log::Malformed;
+use raftlog_replicate_log::Malformed;
 
 /// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use raftlog_raft::feature::FeatureLevel;
-use replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::Erasure;
 use tokio::time::sleep;
 
 use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};

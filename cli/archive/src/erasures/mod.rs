@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{Erasure, Mask};
 
 use crate::{
     ahead,

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftlog_application::attributes::Envelope;
-use replicate_log::erasure::{STUB_DATA, stub_envelope};
+use raftlog_replicate_log::erasure::{STUB_DATA, stub_envelope};
 
 use super::Restore;
 use crate::{

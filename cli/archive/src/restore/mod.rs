@@ -38,9 +38,9 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
+use raftlog_replicate_log::OperationPosition;
 use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
-use replicate_log::OperationPosition;
 
 use crate::{
     consumers::{self, Exported, StoredConsumers},

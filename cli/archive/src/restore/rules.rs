@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
-use replicate_log::erasure::Mask;
+use raftlog_replicate_log::erasure::Mask;
 
 use super::Restore;
 use crate::{

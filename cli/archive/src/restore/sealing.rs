@@ -4,10 +4,10 @@
 //! hashes before and after it. A block with the data of an erasure does not get here.
 
 use raftlog_application::entry::Entry;
+use raftlog_history::{DirectoryWriter, OfflineError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_replicator_log::{DirectoryWriter, OfflineError};
+use raftlog_replicate_log::{Operation, OperationPosition};
 use raftlog_storage::Disk;
-use replicate_log::{Operation, OperationPosition};
 
 use crate::{
     error::Error,

@@ -8,7 +8,7 @@
 use bytes::{Buf as _, Bytes};
 use prost::encoding::encode_varint;
 use raftlog_chunk::{Block, ChunkBuilder, Damage, record::get_number};
-use replicate_log::OperationPosition;
+use raftlog_replicate_log::OperationPosition;
 
 use super::{Operation, Segment, unzigzag, zigzag};
 use crate::object::{

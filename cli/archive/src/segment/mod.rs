@@ -19,8 +19,8 @@ use raftlog_application::entry::running_hash;
 use raftlog_chunk::record::{Flaw, get_attributes, get_bytes, get_number, put_attributes, put_bytes};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
 use raftlog_time::UnixMicros;
-use replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
 
 use crate::{
     error::Error,
@@ -156,7 +156,7 @@ impl Operation {
     }
 }
 
-impl From<Operation> for replicate_log::Operation {
+impl From<Operation> for raftlog_replicate_log::Operation {
     fn from(operation: Operation) -> Self {
         Self {
             index: OperationIndex(operation.position.index),

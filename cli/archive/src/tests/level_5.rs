@@ -2,7 +2,7 @@
 
 use raftlog_application::replicated_state::Decoder;
 use raftlog_core::HistoryStart;
-use raftlog_replicator_log::LogConfig;
+use raftlog_history::LogConfig;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, snapshots::Snapshots};
 use rand::{SeedableRng as _, rngs::StdRng};
 
@@ -36,7 +36,7 @@ fn empty_disk() -> (tempfile::TempDir, FileDisk) {
 }
 
 /// The operations in the log of a node, and its final state.
-fn read_node(disk: &mut FileDisk) -> (Vec<replicate_log::Operation>, ReplicatedState) {
+fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::Operation>, ReplicatedState) {
     let owner = Identity::load(disk).unwrap().unwrap().member.get();
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner).unwrap();
     let (snapshots, _) = Snapshots::open(disk).unwrap();
@@ -52,7 +52,7 @@ fn read_node(disk: &mut FileDisk) -> (Vec<replicate_log::Operation>, ReplicatedS
         if let Visit::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
-            replicate_log::Operation::extend_from(&mut operations, &entry);
+            raftlog_replicate_log::Operation::extend_from(&mut operations, &entry);
         }
         Ok(())
     };
@@ -90,8 +90,7 @@ async fn compare(restore: &Restore<'_>) -> usize {
         retain_all: true,
         ..LogConfig::new(1)
     };
-    let (_, mut log, durable) =
-        raftlog_replicator_log::open(&config, &mut replicator, &mut random()).unwrap();
+    let (_, mut log, durable) = raftlog_history::open(&config, &mut replicator, &mut random()).unwrap();
     let history = log.read_now(&mut replicator, durable.base.index + 1).unwrap();
     assert!(
         history == expected,

@@ -1,7 +1,7 @@
 //! The erasures of a running cluster.
 
 use raftlog_application::attributes::Attributes;
-use replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::Erasure;
 
 use super::attributes::{archive_as_released, cluster, prepare, read, replay};
 use super::*;

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::Error;
-use raftlog_console::{Consumer, ParkedQueue};
 use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Situation};
 use raftlog_proto::reason;
+use raftlog_web_ui::{Consumer, ParkedQueue};
 use tokio::sync::Mutex;
 
 use super::operations;

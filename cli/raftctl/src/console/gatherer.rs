@@ -1,8 +1,8 @@
 //! Gathers the state of a cluster for the page.
 
-use raftlog_console::{Cluster, Details, Finding, Member, Operation, Source};
 use raftlog_health::{Impact, Observation, Situation, member};
 use raftlog_proto::v1::NodeStatus;
+use raftlog_web_ui::{Cluster, Details, Finding, Member, Operation, Source};
 
 use super::{ANSWER_TIMEOUT, consumers, operations::Operations, reads::Reads};
 use crate::{

@@ -67,6 +67,6 @@ impl Page {
     }
 
     pub(crate) async fn serve(self) {
-        raftlog_console::serve(self.listener, self.gatherer, self.events, self.names).await;
+        raftlog_web_ui::serve(self.listener, self.gatherer, self.events, self.names).await;
     }
 }

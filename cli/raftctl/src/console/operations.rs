@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
-use raftlog_console::Operation;
 use raftlog_health::{Observation, member};
 use raftlog_proto::v1::LoggedOperation;
+use raftlog_web_ui::Operation;
 use tokio::task::JoinSet;
 
 use super::ANSWER_TIMEOUT;

@@ -1,8 +1,8 @@
 //! Limits and pacing of a replicator.
 
+use raftlog_executors::ExecutionConfig;
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicator_executors::ExecutionConfig;
-use raftlog_replicator_log::LogConfig;
 
 /// Settings of a [`Replicator`](super::Replicator).
 #[derive(Debug, Clone)]

@@ -4,11 +4,13 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
+use raftlog_history::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_replicator_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
-use raftlog_replicator_log::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
+use raftlog_replicate_log::{
+    Operation, OperationPosition, Outputs, ParkingReport, Position, Progress, StreamId,
+};
 use raftlog_storage::{Op, OpId};
-use replicate_log::{Operation, OperationPosition, Outputs, ParkingReport, Position, Progress, StreamId};
 use thiserror::Error;
 
 use super::event::{FetchId, ReadIndexId};
@@ -23,7 +25,7 @@ pub enum Effect {
     /// time.
     Compress(Compression),
     /// Carry this out, and return the result as [`Event::Searched`](super::Event::Searched).
-    Search(raftlog_replicator_log::Search),
+    Search(raftlog_history::Search),
     /// Send the position to the node, before anything else on the stream.
     Position(StreamId, Position),
     /// Send the progress to the node. Only the latest progress matters.

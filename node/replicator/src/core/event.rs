@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_executors::ExecutorEvent;
+use raftlog_history::Compressed;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::ExecutorEvent;
-use raftlog_replicator_log::Compressed;
+use raftlog_replicate_log::{ChunkRange, Hello, StreamId, ToReplicator};
 use raftlog_storage::{DiskError, OpId, Outcome};
 use raftlog_time::UnixMicros;
-use replicate_log::{ChunkRange, Hello, StreamId, ToReplicator};
 
 /// Identifies a request for operations ([`Event::Fetch`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +47,7 @@ pub enum Event {
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.
     EraseNow(OperationIndex),
-    /// The current time, every [`CHUNK_CHECK_INTERVAL`](raftlog_replicator_log::CHUNK_CHECK_INTERVAL).
+    /// The current time, every [`CHUNK_CHECK_INTERVAL`](raftlog_history::CHUNK_CHECK_INTERVAL).
     CheckChunks(UnixMicros),
     /// A client asks for a scrub.
     Scrub,
@@ -76,7 +76,7 @@ pub enum Event {
         /// The request.
         id: ReadIndexId,
     },
-    /// The current time. [`Retention::tick_interval`](raftlog_replicator_log::Retention::tick_interval) is the interval at
+    /// The current time. [`Retention::tick_interval`](raftlog_history::Retention::tick_interval) is the interval at
     /// which the core needs it. It affects only the age of operations, and may differ after a restart.
     Tick {
         /// Milliseconds since 1970.

@@ -26,8 +26,8 @@
 //! }
 //! ```
 //!
-//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: the [log](raftlog_replicator_log), the pure
-//! parts of the [executors](raftlog_replicator_executors), `node_stream` (the protocol with the node) and `requests` (reads of clients).
+//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: the [log](raftlog_history), the pure
+//! parts of the [executors](raftlog_executors), `node_stream` (the protocol with the node) and `requests` (reads of clients).
 //! Their fields state further invariants, which are asserted after each event.
 //!
 //! Invariants:
@@ -61,7 +61,7 @@ pub use replicator::Replicator;
 pub use status::{Readiness, Status};
 
 pub use raftlog_application::replicated_state::Parent;
-pub use replicate_log::{
+pub use raftlog_replicate_log::{
     Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot, StreamId,
     ToReplicator,
 };

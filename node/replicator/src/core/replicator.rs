@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
+use raftlog_history::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
 use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
-use raftlog_replicator_log::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
-use raftlog_storage::{Disk, OpenError};
-use replicate_log::{
+use raftlog_replicate_log::{
     ErasureProgress, Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId,
     ToReplicator,
 };
+use raftlog_storage::{Disk, OpenError};
 
 use super::config::Config;
 use super::effect::{Effect, Notice, Refusal};
@@ -58,7 +58,7 @@ impl Replicator {
     /// The directory belongs to another node or binary, the log is corrupt, the disk fails, or parked operations would be lost with
     /// these settings. Each error is one line.
     pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
-        let (pairing, mut log, state) = raftlog_replicator_log::open(&config.log, disk, random)?;
+        let (pairing, mut log, state) = raftlog_history::open(&config.log, disk, random)?;
         let mut effects = Vec::new();
         if log.commit().index > OperationIndex(0) {
             log.finish_commit(&mut effects);
@@ -270,7 +270,7 @@ impl Replicator {
     /// Whether this report of progress may wait for the next. It may if it differs from the one that the node was `told` only in the last
     /// index and the commit index, and the executor is about to report on those operations. If the executor takes long, the wait ends
     /// with the next write: after
-    /// [`LogConfig::write_delay`](raftlog_replicator_log::LogConfig::write_delay), or well before the node has to stop sending.
+    /// [`LogConfig::write_delay`](raftlog_history::LogConfig::write_delay), or well before the node has to stop sending.
     pub fn may_delay(&self, progress: Progress, told: Progress) -> bool {
         let confirmed = Progress {
             last_index: progress.last_index,

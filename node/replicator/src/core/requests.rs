@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_history::{Busy, DamagedChunk, FetchError, Purpose, Reader};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::{Busy, DamagedChunk, FetchError, Purpose, Reader};
-use replicate_log::{Operation, StreamId};
+use raftlog_replicate_log::{Operation, StreamId};
 
 use super::config::Config;
 use super::effect::{Effect, ReadIndexError};

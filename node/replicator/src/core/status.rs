@@ -1,10 +1,10 @@
 //! The status of the replicator, for readiness, `/status` and metrics.
 
 use raftlog_application::replicated_state::Parent;
+use raftlog_executors::ParkedCounts;
+use raftlog_history::{AuditStatus, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_replicator_executors::ParkedCounts;
-use raftlog_replicator_log::{AuditStatus, ScrubSchedule};
-use replicate_log::{ErasureProgress, KeptHistory, OperationPosition};
+use raftlog_replicate_log::{ErasureProgress, KeptHistory, OperationPosition};
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::bail;
+use raftlog_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
+use raftlog_history::Retention;
 use raftlog_net::address;
 use raftlog_process::hostname;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicator_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
-use raftlog_replicator_log::Retention;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 

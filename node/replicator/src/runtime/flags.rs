@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
+use raftlog_executors::{ExecuteOn, ExecutorFlags};
 use raftlog_process::quantity;
-use raftlog_replicator_executors::{ExecuteOn, ExecutorFlags};
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_proto::v1::ReplicateLogRequest;
-use replicate_log::{Hello, ToReplicator};
+use raftlog_replicate_log::{Hello, ToReplicator};
 
 use crate::core::{Event, StreamId};
 

@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 
 use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
+use raftlog_executors::scheduler::{Command, Selection};
+use raftlog_executors::{CommandError, ParkedPage, Source, Wanted};
+use raftlog_history::committed::{CommittedLog, Origin, ReadError};
+use raftlog_history::subjects::{IndexSetup, Limits, SubjectIndex};
+use raftlog_history::{FetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::scheduler::{Command, Selection};
-use raftlog_replicator_executors::{CommandError, ParkedPage, Source, Wanted};
-use raftlog_replicator_log::committed::{CommittedLog, Origin, ReadError};
-use raftlog_replicator_log::subjects::{IndexSetup, Limits, SubjectIndex};
-use raftlog_replicator_log::{FetchError, ScrubSchedule};
-use replicate_log::{Checkpoint, Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
+use raftlog_replicate_log::{
+    Checkpoint, Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator,
+};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, Guard};
+use raftlog_executors::{Executor, Host, Setup};
+use raftlog_history::committed::CommittedLog as _;
+use raftlog_history::reader::OperationReader;
+use raftlog_history::subjects::Limits;
+use raftlog_history::{Executions, Kept, LogConfig, fork};
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
-use raftlog_replicator_executors::{Executor, Host, Setup};
-use raftlog_replicator_log::committed::CommittedLog as _;
-use raftlog_replicator_log::reader::OperationReader;
-use raftlog_replicator_log::subjects::Limits;
-use raftlog_replicator_log::{Executions, Kept, LogConfig, fork};
 use raftlog_storage::retain_all::{RetainAll, Warning};
 use raftlog_storage::{
     Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError,

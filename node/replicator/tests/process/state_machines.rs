@@ -348,7 +348,7 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
     let mut request = tonic::Request::new(request);
     request
         .metadata_mut()
-        .insert(replicate_log::ACCEPTS_UNTRACED_HASHES, 1.into());
+        .insert(raftlog_replicate_log::ACCEPTS_UNTRACED_HASHES, 1.into());
     let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
     let rest = envelope.untraced();
     let untraced: ContentHash = data.iter().map(|data| (rest.as_bytes(), &data[..])).collect();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftlog_access::Guard;
 use raftlog_core::{Input, Leader, Role};
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::Cause;
+use raftlog_replicate_log::Cause;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;

@@ -6,7 +6,7 @@ use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::Cause;
+use raftlog_replicate_log::Cause;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use h2::{Ping, PingPong};
 use raftlog_net::listener::Connection;
 use raftlog_proto::http2::{CANCELLED_CALLS_MAX, PING_ANSWER_MAX, REMEMBERED_RESETS_MAX, STRAY_FRAMES_MAX};
-use replicate_log::relayed::PULLS_MAX;
+use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_stream::{Stream, StreamExt as _};

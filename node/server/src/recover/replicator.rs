@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use raftlog_application::restored::is_after_erasure;
 use raftlog_core::{MemberIdentity, OfflineMember};
+use raftlog_history::{Fork, OfflineError, OfflineHistory, file_of, fork};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicator_log::{Fork, OfflineError, OfflineHistory, file_of, fork};
+use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk as _, FileDisk, quarantine};
-use replicate_log::{ChunkRange, OperationPosition};
 use serde_json::{Value, json};
 
 use super::RecoverError;

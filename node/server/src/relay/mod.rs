@@ -22,7 +22,7 @@ use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
 use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse};
 use raftlog_proto::{error, reason};
-use replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
+use raftlog_replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue};

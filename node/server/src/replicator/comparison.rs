@@ -9,7 +9,7 @@ use raftlog_access::Guard;
 use raftlog_core::{Compared, Input, ReplicatorEvent, ResultComparison, Soundness, Status};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
-use replicate_log::relayed::UNCHECKED;
+use raftlog_replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::AsciiMetadataValue;

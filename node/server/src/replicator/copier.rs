@@ -9,7 +9,7 @@ use raftlog_core::{CopyRequest, Input};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, history_answer, history_question, raft_client::RaftClient};
 use raftlog_raft::ids::MemberId;
-use replicate_log::CopiedOperations;
+use raftlog_replicate_log::CopiedOperations;
 use tokio::time::timeout;
 use tonic::Status;
 

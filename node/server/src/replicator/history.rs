@@ -9,7 +9,7 @@ use raftlog_proto::HASHED_OPERATIONS_MAX;
 use raftlog_proto::v1::HashOperationsRequest;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::ACCEPTS_UNTRACED_HASHES;
+use raftlog_replicate_log::ACCEPTS_UNTRACED_HASHES;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 

@@ -11,11 +11,11 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_time::{Backoff, jitter};
-use replicate_log::relayed::REFUSES_ERASURE;
-use replicate_log::{
+use raftlog_replicate_log::relayed::REFUSES_ERASURE;
+use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, Hello, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
+use raftlog_time::{Backoff, jitter};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftlog_proto::v1::ExecutionOutcomes;
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::Cause;
+use raftlog_replicate_log::Cause;
 use tokio::sync::{Notify, oneshot};
 
 use crate::telemetry::metrics::Level;

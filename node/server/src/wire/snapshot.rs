@@ -4,8 +4,8 @@ use raftlog_proto::v1;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_replicate_log::{parent_from_wire, parent_to_wire};
 use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
-use replicate_log::{parent_from_wire, parent_to_wire};
 
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;

@@ -8,17 +8,17 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchivePosition, Format};
 use raftlog_archive::snapshot::Metadata;
 use raftlog_archive::{names, segment};
+use raftlog_history::OperationRecord;
+use raftlog_history::subjects::fuzzing::subject_file_seed;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
+use raftlog_replicate_log::{PackedOperations, ToReplicator};
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::OperationRecord;
-use raftlog_replicator_log::subjects::fuzzing::subject_file_seed;
 use raftlog_storage::Record;
 use raftlog_time::UnixMicros;
-use replicate_log::{PackedOperations, ToReplicator};
 
 use super::{encoded, member, node_hello, replicator_says, start, submit, wal_batch};
 use crate::archive::CLUSTER;
@@ -274,7 +274,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
 /// A seed that its decoder refuses leaves the fuzzer outside.
 #[cfg(test)]
 mod tests {
-    use raftlog_replicator_log::subjects::fuzzing::subject_file;
+    use raftlog_history::subjects::fuzzing::subject_file;
 
     use super::*;
 

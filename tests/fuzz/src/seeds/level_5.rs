@@ -6,7 +6,7 @@ use raftlog_archive::segment;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::{self, LeaseAction};
-use replicate_log::erasure::make_stub;
+use raftlog_replicate_log::erasure::make_stub;
 
 use super::level_3::archived;
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};

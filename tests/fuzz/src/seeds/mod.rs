@@ -10,13 +10,13 @@ use std::path::Path;
 use prost::Message as _;
 use raftlog_application::entry::{Entry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_history::OperationRecord;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 use raftlog_storage::identity::{Binary, Identity};
 

@@ -7,8 +7,8 @@ use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
 use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::running_hash;
+use raftlog_history::OperationRecord;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::OperationRecord;
 
 use crate::forged;
 

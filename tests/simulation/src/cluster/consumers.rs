@@ -10,11 +10,11 @@ use raftlog_core::Input;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_replicate_log::{ConsumersControl, FromReplicator, Operation};
 use raftlog_replicator::core::{Event, FetchId};
 use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use replicate_log::{ConsumersControl, FromReplicator, Operation};
 
 use super::Cluster;
 use crate::consumers::{Server, World};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use raftlog_core::CopyRequest;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, Operation};
 use raftlog_replicator::core::{Event, FetchId};
 use rand::RngExt;
-use replicate_log::{COPIED_BYTES_MAX, CopiedOperations, Operation};
 
 use super::Cluster;
 use super::processes::Process;

@@ -7,9 +7,9 @@ use raftlog_application::entry::Operations;
 use raftlog_core::{Input, Proposal, Request};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::erasure::Erasure;
 use raftlog_replicator::core::{Event, FetchId};
 use rand::RngExt as _;
-use replicate_log::erasure::Erasure;
 
 use super::Cluster;
 use super::administrator::Stage;

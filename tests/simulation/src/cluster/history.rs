@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use raftlog_core::{HistoryState, NodeConfig};
+use raftlog_history::DamagedChunk;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator_log::DamagedChunk;
-use replicate_log::KeptHistory;
+use raftlog_replicate_log::KeptHistory;
 
 use super::processes::Process;
 use super::recovery::Survivor;

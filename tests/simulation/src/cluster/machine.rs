@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use raftlog_executors::{ExecutorEvent, Order, Restore, SnapshotState};
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::{FromReplicator, QueryRefused, SnapshotChunk, StateSnapshot, WhyRefused};
 use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
-use raftlog_replicator_executors::{ExecutorEvent, Order, Restore, SnapshotState};
 use rand::RngExt;
-use replicate_log::{FromReplicator, QueryRefused, SnapshotChunk, StateSnapshot, WhyRefused};
 
 use super::{Cluster, violation};
 use crate::coverage::Seen;

@@ -11,9 +11,9 @@ use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteAnswer;
+use raftlog_replicate_log::{ConsumersControl, StartAction, StateSnapshot, ToReplicator, unpack_feed};
 use raftlog_storage::Op;
 use raftlog_time::Time;
-use replicate_log::{ConsumersControl, StartAction, StateSnapshot, ToReplicator, unpack_feed};
 
 use super::lookups::LOOKUP_WAIT;
 use super::processes::{Process, address};

@@ -1,11 +1,11 @@
 //! The outputs of state machines, on their way to the replicator.
 
+use raftlog_executors::ExecutorEvent;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::Outputs;
 use raftlog_replicator::core::Event;
-use raftlog_replicator_executors::ExecutorEvent;
 use rand::RngExt;
-use replicate_log::Outputs;
 
 use super::Cluster;
 use crate::coverage::Seen;

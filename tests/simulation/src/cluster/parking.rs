@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
-use raftlog_replicator_executors::scheduler::{
+use raftlog_executors::scheduler::{
     Change, Command, CommandId, ParkedState, ParkedStatus, Refused, Report, Selection, Takeover,
 };
-use raftlog_replicator_executors::{ExecutorEvent, Order, SnapshotState};
+use raftlog_executors::{ExecutorEvent, Order, SnapshotState};
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
+use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
 
 use super::{Cluster, violation};
 use crate::coverage::Seen;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use raftlog_core::{Input, Node, NodeConfig, ReadCounts, ReplicatorEvent, SnapshotPolicy};
+use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
+use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicate_log::{ConsumersControl, Hello, PROTOCOL_VERSION};
 use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, StreamId};
-use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
-use raftlog_replicator_log::LogConfig;
 use raftlog_time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use replicate_log::{ConsumersControl, Hello, PROTOCOL_VERSION};
 
 use super::observe::observe_restart;
 use super::{Cluster, violation};

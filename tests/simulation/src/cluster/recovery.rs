@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
+use raftlog_executors::SnapshotState;
+use raftlog_history::{Executions, Fork, keep_shared};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::{
+    FromReplicator, Hello, Operation, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
+};
 use raftlog_replicator::core::{Config, Effect, Event, Replicator, Snapshot, StreamId};
-use raftlog_replicator_executors::SnapshotState;
-use raftlog_replicator_log::{Executions, Fork, keep_shared};
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use replicate_log::erasure::{Erasure, Mask};
-use replicate_log::{
-    FromReplicator, Hello, Operation, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
-};
 
 use super::{Cluster, violation};
 use crate::coverage::Seen;

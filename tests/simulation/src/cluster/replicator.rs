@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
+use raftlog_executors::scheduler::Change;
+use raftlog_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
+use raftlog_history::{LogNotice, Search};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
-use raftlog_replicator_executors::scheduler::Change;
-use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
-use raftlog_replicator_log::{LogNotice, Search};
 use raftlog_storage::{Op, OpId};
 use rand::RngExt;
-use replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 
 use super::consumers::FIRST_FETCH;
 use super::copies::COPY_FETCHES_AFTER;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raftlog_application::entry::Payload;
+use raftlog_executors::ExecutorEvent;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_replicator::core::Event;
-use raftlog_replicator_executors::ExecutorEvent;
 use raftlog_time::UnixMicros;
 
 use super::Cluster;

@@ -13,10 +13,10 @@ use raftlog_consumers::{Found, Limits, Purpose, Read, weight};
 use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Checkpoint, ConsumersControl};
 use raftlog_time::{Time, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use replicate_log::{Checkpoint, ConsumersControl};
 
 use super::clients::Errand;
 use super::service::{Service, Version};

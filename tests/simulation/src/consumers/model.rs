@@ -2,8 +2,8 @@
 
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
+use raftlog_replicate_log::erasure::Erasure;
 use raftlog_time::Time;
-use replicate_log::erasure::Erasure;
 
 use super::lease::{Lease, Standing};
 use super::leases::{Leases, Policy};

@@ -14,9 +14,9 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Checkpoint, ConsumersControl};
 use raftlog_time::{Time, UnixMicros};
 use rand::RngExt as _;
-use replicate_log::{Checkpoint, ConsumersControl};
 
 use super::clients::Errand;
 use super::model::Model;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
+use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use replicate_log::Operation;
 
 use super::scenario::{FAULTS_END, Poison, Scenario};
 

@@ -12,15 +12,13 @@ mod store;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_executors::scheduler::{Command, CommandId, Effect, Event, Scheduler, Selection, Takeover};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::scheduler::{
-    Command, CommandId, Effect, Event, Scheduler, Selection, Takeover,
-};
+use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use replicate_log::Operation;
 
 use crate::verdict::{Verdict, Violation, demand};
 use endpoint::Endpoint;

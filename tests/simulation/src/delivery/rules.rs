@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_delivery::{AttemptOutcomes, Kind};
+use raftlog_executors::scheduler::{AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::scheduler::{
-    AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report,
-};
+use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
-use replicate_log::Operation;
 
 use super::scenario::{BATCH_LIMIT, Poison, Scenario};
 use super::store::{State, Store};

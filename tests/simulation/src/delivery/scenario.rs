@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
+use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use replicate_log::Operation;
 
 const OPERATIONS: usize = 160;
 /// Until this time, everything can fail.

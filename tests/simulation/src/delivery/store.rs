@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use raftlog_executors::scheduler::{Change, ParkedEntry, Report, Takeover};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::scheduler::{Change, ParkedEntry, Report, Takeover};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {

@@ -8,7 +8,7 @@ use raftlog_client::{Client, Error, OperationLog, Options, Selection};
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{Consumer, ConsumerFilter, ConsumerOrder, ListQueuesRequest, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{Erasure, Mask};
 use serde::Serialize;
 
 use crate::{attributes, common::Common, failure::Failure, output::progress_bar, replicators, text::count};

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use raftlog_archive::Location;
 use raftlog_proto::v1::EraseRequest;
-use replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::Erasure;
 use serde::Serialize;
 
 use crate::{

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raftlog_client::Client;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
 use raftlog_proto::v1::{EraseRequest, LoggedOperation};
-use replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::Erasure;
 
 use super::{EraseArgs, matches};
 use crate::{archives::print_warning, common::Common, failure::Failure, original_time, text::count};

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use raftlog_core::SavedSnapshot;
+use raftlog_executors::STATE_HEADER_BYTES;
 use raftlog_raft::membership::Member;
-use raftlog_replicator_executors::STATE_HEADER_BYTES;
 use serde::Serialize;
 
 use crate::common::Common;

@@ -1,8 +1,8 @@
 //! Folds a list of subjects at their slashes, so that a million subjects below `orders/` do not hide `users/`. Pure.
 
 use raftlog_client::ListedSubject;
-use raftlog_console::events::{Entry, Subjects};
 use raftlog_proto::SUBJECT_BYTES_MAX;
+use raftlog_web_ui::events::{Entry, Subjects};
 
 use crate::attributes;
 

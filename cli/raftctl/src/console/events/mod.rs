@@ -8,12 +8,12 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use raftlog_application::attributes::check_subject;
 use raftlog_client::{Client, Error, LoggedOperation, OperationLog, Options, Selection, SubjectQuery};
-use raftlog_console::events::{
+use raftlog_health::ObservedConsumer;
+use raftlog_proto::reason;
+use raftlog_web_ui::events::{
     Cause, ConsumerProgress, Event, Events, Filter, Format, History, HistoryQuery, Subjects, SubjectsQuery,
     Unreadable,
 };
-use raftlog_health::ObservedConsumer;
-use raftlog_proto::reason;
 
 use super::operations;
 use crate::{

@@ -1,10 +1,10 @@
 //! Decides whether a node that opens a stream belongs to this replicator.
 
 use raftlog_application::restored::is_after_erasure;
+use raftlog_history::Fork;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
-use raftlog_replicator_log::Fork;
-use replicate_log::{Hello, OperationPosition};
+use raftlog_replicate_log::{Hello, OperationPosition};
 
 use crate::core::config::Config;
 use crate::core::effect::{Effect, Refusal};

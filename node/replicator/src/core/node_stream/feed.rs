@@ -4,10 +4,10 @@
 
 use anyhow::anyhow;
 use raftlog_application::entry::OPERATION_BYTES_MAX;
+use raftlog_history::Log;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator_log::Log;
-use replicate_log::{Operation, StartAction, StateSnapshot};
+use raftlog_replicate_log::{Operation, StartAction, StateSnapshot};
 
 use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::Config;

@@ -13,9 +13,9 @@
 
 use anyhow::{anyhow, bail};
 use bytes::{Buf as _, Bytes};
+use raftlog_executors::{ExecutorKind, Order, Restore, STATE_HEADER_BYTES};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::{ExecutorKind, Order, Restore, STATE_HEADER_BYTES};
-use replicate_log::OperationPosition;
+use raftlog_replicate_log::OperationPosition;
 
 use crate::core::effect::Effect;
 

@@ -7,10 +7,10 @@ mod incoming;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_application::replicated_state::Parent;
+use raftlog_executors::{Order, SnapshotState};
+use raftlog_history::Log;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
-use raftlog_replicator_executors::{Order, SnapshotState};
-use raftlog_replicator_log::Log;
-use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId};
+use raftlog_replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId};
 
 use super::config::Config;
 use super::effect::{Effect, Refusal, Snapshot, Story};

@@ -1,8 +1,8 @@
 //! Operations with the attributes of feature level 3.
 
 use bytes::Bytes;
+use raftlog_executors::ExecutorKind;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::ExecutorKind;
 
 use super::rig::{Rig, fatal, follows, follows_at, log};
 use super::snapshots::fetch;

@@ -6,9 +6,9 @@ use std::env;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_executors::ExecutionConfig;
+use raftlog_history::{FetchError, LogConfig, Retention};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::ExecutionConfig;
-use raftlog_replicator_log::{FetchError, LogConfig, Retention};
 use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, Rig, follows};

@@ -2,8 +2,8 @@
 
 use raftlog_application::restored::id_after_erasure;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::erasure::Erasure;
 use raftlog_storage::{FileName, Op};
-use replicate_log::erasure::Erasure;
 
 use super::rig::{NODE, Rig, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};

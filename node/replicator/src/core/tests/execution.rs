@@ -1,8 +1,8 @@
 //! Execution of committed operations in order, with limits, and with reads from disk.
 
+use raftlog_executors::{ExecutionConfig, ExecutorEvent};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::{ExecutionConfig, ExecutorEvent};
-use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{Config, Event, Operation, OperationPosition, StartAction, ToReplicator};

@@ -1,11 +1,9 @@
 //! Executors with their own state.
 
 use bytes::Bytes;
+use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorKind, Order, Restore, SnapshotState};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
-use raftlog_replicator_executors::{
-    ExecutionConfig, ExecutorEvent, ExecutorKind, Order, Restore, SnapshotState,
-};
-use raftlog_replicator_log::LogConfig;
 use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
@@ -700,7 +698,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
     };
     let emit = |last| Event::Executor(ExecutorEvent::Emitted(last));
     let answer = |after| {
-        let outputs = replicate_log::Outputs::new(after, Vec::new());
+        let outputs = raftlog_replicate_log::Outputs::new(after, Vec::new());
         Event::Executor(ExecutorEvent::Outputs(outputs))
     };
     let effects = |rig: &mut Rig, event: Event| -> String {

@@ -1,8 +1,8 @@
 //! A replicator that keeps all operations.
 
+use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, fatal};
 use super::snapshots::{fetch, filled, long_log};

@@ -1,8 +1,8 @@
 //! Execution only at the leader's replicator: which replicator executes, and where it continues.
 
+use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent};
-use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{

@@ -1,8 +1,8 @@
 //! Messages of a node and their effects.
 
+use raftlog_executors::Order;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::Order;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{

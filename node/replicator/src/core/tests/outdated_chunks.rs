@@ -1,7 +1,7 @@
 //! Files from before an erasure, which are put back from a backup.
 
+use raftlog_history::AuditStatus;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::AuditStatus;
 use raftlog_storage::FileName;
 
 use super::erasure::{erase, pass};

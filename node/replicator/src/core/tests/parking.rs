@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_application::parked::{OperationState, ParkedSet};
-use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator_executors::scheduler::{
+use raftlog_executors::scheduler::{
     Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection,
 };
-use raftlog_replicator_executors::{
+use raftlog_executors::{
     ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind, Obstacle, Order, SnapshotState,
 };
-use raftlog_replicator_log::LogConfig;
+use raftlog_history::LogConfig;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::{Cause, CommittedParking};
 use raftlog_storage::FileName;
-use replicate_log::{Cause, CommittedParking};
 
 use super::rig::{NODE, Rig, follows_at, log};
 use crate::core::{

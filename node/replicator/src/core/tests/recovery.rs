@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use raftlog_application::restored::id_after_erasure;
+use raftlog_history::{Executions, Fork, Kept, OfflineError, OfflineHistory, fork, keep_shared};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_log::{Executions, Fork, Kept, OfflineError, OfflineHistory, fork, keep_shared};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileDisk, FileName, Op, Outcome, quarantine};
 

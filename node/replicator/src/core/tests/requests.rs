@@ -1,7 +1,7 @@
 //! Requests of clients: committed operations, and read indexes for linearizable reads.
 
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, log};
 use crate::core::{

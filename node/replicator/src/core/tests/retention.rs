@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_history::{FetchError, LogConfig, Retention};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::{FetchError, LogConfig, Retention};
 
 use super::rig::{NODE, Rig, follows, log};
 use super::snapshots::{fetch, filled, long_log};

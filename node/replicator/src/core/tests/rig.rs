@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::running_hash;
+use raftlog_executors::{ExecutorEvent, Order};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
-use raftlog_replicator_executors::{ExecutorEvent, Order};
-use raftlog_replicator_log::LogConfig;
+use raftlog_replicate_log::PROTOCOL_VERSION;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, Op, OpId};
 use raftlog_time::UnixMicros;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
-use replicate_log::PROTOCOL_VERSION;
 
 use crate::core::{
     Config, Effect, Event, Hello, Operation, OperationPosition, Parent, Progress, Replicator, StartAction,
@@ -97,8 +97,8 @@ pub(super) struct Rig {
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
     /// They run once the disk is idle.
-    compressions: VecDeque<raftlog_replicator_log::Compression>,
-    search: Option<raftlog_replicator_log::Search>,
+    compressions: VecDeque<raftlog_history::Compression>,
+    search: Option<raftlog_history::Search>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<Operation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.

@@ -2,11 +2,11 @@
 
 use std::num::NonZeroU64;
 
+use raftlog_history::{FetchError, LogConfig};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::{FetchError, LogConfig};
+use raftlog_replicate_log::{CopiedOperations, KeptHistory};
 use raftlog_storage::{Disk as _, DiskErrorKind, FileName, Op};
 use rand::RngExt as _;
-use replicate_log::{CopiedOperations, KeptHistory};
 
 use super::rig::{NODE, Rig, fatal, follows_at};
 use super::scrubs::tick;

@@ -1,9 +1,9 @@
 //! Snapshots that are sent to the node or restored, and compaction.
 
 use bytes::Bytes;
+use raftlog_executors::SnapshotState;
+use raftlog_history::{FetchError, LogConfig, LogNotice};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator_executors::SnapshotState;
-use raftlog_replicator_log::{FetchError, LogConfig, LogNotice};
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{

@@ -1,9 +1,9 @@
 //! Snapshots and the commits of a copy end where submissions end.
 
+use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
+use raftlog_history::LogConfig;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
-use raftlog_replicator_log::LogConfig;
-use replicate_log::CopiedOperations;
+use raftlog_replicate_log::CopiedOperations;
 
 use super::rig::{NODE, Rig, cluster, follows_in_submission};
 use crate::core::{

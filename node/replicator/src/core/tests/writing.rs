@@ -1,7 +1,7 @@
 //! Delayed writing, full and failing disks, and shutdown.
 
+use raftlog_history::{LogConfig, LogNotice};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::{LogConfig, LogNotice};
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, Rig, fatal, follows, log};

@@ -4,7 +4,7 @@
 
 use raftlog_consumers::{Call, CallId, Refusal, Response};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
-use replicate_log::{Checkpoint, ConsumersControl, Progress};
+use raftlog_replicate_log::{Checkpoint, ConsumersControl, Progress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 pub(super) type EventSender = mpsc::UnboundedSender<Event>;

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use raftlog_consumers::{Found, Purpose, Read, Selection, weight};
+use raftlog_history::committed::ReadError;
+use raftlog_history::reader::{Collector, Cursor, OperationReader, logged};
+use raftlog_history::subjects::Filter;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, HistoryQuestion, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::committed::ReadError;
-use raftlog_replicator_log::reader::{Collector, Cursor, OperationReader, logged};
-use raftlog_replicator_log::subjects::Filter;
+use raftlog_replicate_log::Operation;
 use raftlog_time::UnixMicros;
-use replicate_log::Operation;
 use tokio::sync::{Semaphore, watch};
 
 use super::members::Members;

@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
+use raftlog_history::reader::OperationReader;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator_log::reader::OperationReader;
-use replicate_log::{ConsumersControl, StreamId};
+use raftlog_replicate_log::{ConsumersControl, StreamId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 

@@ -12,8 +12,8 @@ use raftlog_consumers::{
 use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::{ConsumersControl, Progress};
 use raftlog_time::Time;
-use replicate_log::{ConsumersControl, Progress};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};

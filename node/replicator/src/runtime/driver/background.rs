@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_history::reader::OperationReader;
+use raftlog_history::{CHUNK_CHECK_INTERVAL, Compression, Search};
 use raftlog_process::clock;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::reader::OperationReader;
-use raftlog_replicator_log::{CHUNK_CHECK_INTERVAL, Compression, Search};
-use replicate_log::ErasureProgress;
+use raftlog_replicate_log::ErasureProgress;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 

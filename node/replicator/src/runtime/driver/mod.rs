@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_executors::{Core as _, Executor, Query};
+use raftlog_history::{Fork, LogNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::{Core as _, Executor, Query};
-use raftlog_replicator_log::{Fork, LogNotice, fork};
+use raftlog_replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
 use raftlog_storage::retain_all::Warning;
 use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
-use replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};

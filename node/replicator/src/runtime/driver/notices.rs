@@ -1,7 +1,7 @@
 //! Logs the core's notices, with their values as fields for the JSON format.
 
-use raftlog_replicator_executors::ExecutionNotice;
-use raftlog_replicator_log::LogNotice;
+use raftlog_executors::ExecutionNotice;
+use raftlog_history::LogNotice;
 use tracing::{error, info, warn};
 
 use crate::core::Notice;

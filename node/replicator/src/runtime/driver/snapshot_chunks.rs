@@ -5,9 +5,9 @@ use std::io::Read as _;
 use std::path::Path;
 
 use bytes::Bytes;
+use raftlog_executors::{SnapshotState, Spool};
 use raftlog_proto::v1::ReplicateLogResponse;
-use raftlog_replicator_executors::{SnapshotState, Spool};
-use replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
+use raftlog_replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;

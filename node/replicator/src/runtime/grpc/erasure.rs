@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
+use raftlog_executors::has_dead_letters;
+use raftlog_history::AuditStatus;
+use raftlog_history::committed::{CommittedLog, ReadError};
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::has_dead_letters;
-use raftlog_replicator_log::AuditStatus;
-use raftlog_replicator_log::committed::{CommittedLog, ReadError};
+use raftlog_replicate_log::erasure::Erasure;
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
-use replicate_log::erasure::Erasure;
 use tonic::Status;
 
 use super::shared::Shared;

@@ -1,11 +1,11 @@
 //! Answers the leader, which asks for the last operations of subjects to decide conditions.
 
+use raftlog_history::committed::CommittedLog as _;
+use raftlog_history::subjects::{NotLookedUp, SubjectIndex};
 use raftlog_proto::error::status;
 use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_log::committed::CommittedLog as _;
-use raftlog_replicator_log::subjects::{NotLookedUp, SubjectIndex};
 use tonic::{Code, Status};
 
 use crate::runtime::grpc::wire;

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_history::committed::ReadError;
+use raftlog_history::reader::{Batch, Cursor, Span};
 use raftlog_net::budget::Budget;
 use raftlog_net::streams::Outlet;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
-use raftlog_replicator_log::committed::ReadError;
-use raftlog_replicator_log::reader::{Batch, Cursor, Span};
 use tokio::time::Instant;
 
 /// Every call may have a piece of this size.

@@ -28,6 +28,10 @@ use std::time::Duration;
 
 use raftlog_access::{Reader, Sight};
 use raftlog_application::attributes::check_subject;
+use raftlog_history::committed::CommittedLog as _;
+use raftlog_history::committed::ReadError;
+use raftlog_history::reader::{Cursor, Hashes, Lane, OperationReader, Token};
+use raftlog_history::subjects::Filter;
 use raftlog_net::budget::Client;
 use raftlog_net::listener::Caller;
 use raftlog_net::streams::grpc::{Placeholder, prefix, respond};
@@ -40,10 +44,6 @@ use raftlog_proto::v1::{
     ReadResponse, WatchRequest, WatchResponse,
 };
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::committed::CommittedLog as _;
-use raftlog_replicator_log::committed::ReadError;
-use raftlog_replicator_log::reader::{Cursor, Hashes, Lane, OperationReader, Token};
-use raftlog_replicator_log::subjects::Filter;
 use raftlog_time::UnixMicros;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -315,7 +315,7 @@ fn check<M>(
 /// The client for which the node relays a call. Other callers cannot name one.
 fn relayed_client<M>(request: &Request<M>) -> Option<Client> {
     request.extensions().get::<Sight>()?;
-    let number = request.metadata().get(replicate_log::relayed::CLIENT)?;
+    let number = request.metadata().get(raftlog_replicate_log::relayed::CLIENT)?;
     number.to_str().ok()?.parse().ok().map(Client)
 }
 

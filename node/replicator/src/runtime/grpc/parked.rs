@@ -1,11 +1,11 @@
 //! `ListOwnParked` and `ControlOwnExecution`: checks the requests, and passes them to the core.
 
+use raftlog_executors::scheduler::{Command, ParkedState, Refused, Selection};
+use raftlog_executors::{CommandError, Listed};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::v1::control_execution_request::Command as Requested;
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::scheduler::{Command, ParkedState, Refused, Selection};
-use raftlog_replicator_executors::{CommandError, Listed};
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 

@@ -1,4 +1,4 @@
-//! Serves the calls of `OperationLog` that the node [relays](replicate_log::relayed) for its clients. They share all slots and budgets
+//! Serves the calls of `OperationLog` that the node [relays](raftlog_replicate_log::relayed) for its clients. They share all slots and budgets
 //! with the calls of the replicator's own clients.
 
 use std::convert::Infallible;
@@ -9,7 +9,7 @@ use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_raft::ids::MemberId;
-use replicate_log::relayed::{LIMITED, LIMITED_READ_ONE, MEMBER, METHODS, UNCHECKED};
+use raftlog_replicate_log::relayed::{LIMITED, LIMITED_READ_ONE, MEMBER, METHODS, UNCHECKED};
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::attributes::Envelope;
+use raftlog_executors::Wanted;
+use raftlog_history::AuditStatus;
+use raftlog_history::committed::CommittedLog;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
@@ -19,11 +22,8 @@ use raftlog_proto::v1::{
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::Wanted;
-use raftlog_replicator_log::AuditStatus;
-use raftlog_replicator_log::committed::CommittedLog;
-use replicate_log::relayed::{BEFORE_START, REFUSES_ERASURE, UNCHECKED};
-use replicate_log::{
+use raftlog_replicate_log::relayed::{BEFORE_START, REFUSES_ERASURE, UNCHECKED};
+use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello,
     Progress, ToReplicator,
 };

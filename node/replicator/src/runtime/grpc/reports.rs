@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use raftlog_proto::v1::ExecutorStatus;
-use replicate_log::{FromReplicator, Progress};
+use raftlog_replicate_log::{FromReplicator, Progress};
 use tokio::sync::watch;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::WatchStream;

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use raftlog_executors::ResultHashes;
 use raftlog_net::streams::grpc::{prefix, respond};
 use raftlog_net::streams::{Kind, Outlet};
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::ResultHashes;
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
+use raftlog_history::committed::ReadError;
+use raftlog_history::reader::{Batch, Cursor, OperationReader, Step, Token};
 use raftlog_net::streams::grpc::{Placeholder, respond};
 use raftlog_net::streams::{Outlet, Slot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::committed::ReadError;
-use raftlog_replicator_log::reader::{Batch, Cursor, OperationReader, Step, Token};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;

@@ -12,8 +12,8 @@ use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME a
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
+use raftlog_replicate_log::relayed::PULLS_MAX;
 use raftlog_tls::Audience;
-use replicate_log::relayed::PULLS_MAX;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;

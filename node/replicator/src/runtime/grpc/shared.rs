@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftlog_access::Guard;
+use raftlog_executors::ResultHashes;
+use raftlog_history::reader::OperationReader;
+use raftlog_history::subjects::SubjectIndex;
 use raftlog_net::listener::Connections;
-use raftlog_replicator_executors::ResultHashes;
-use raftlog_replicator_log::reader::OperationReader;
-use raftlog_replicator_log::subjects::SubjectIndex;
 
 use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::watchers::Watchers;

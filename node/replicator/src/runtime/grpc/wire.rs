@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use raftlog_history::AuditStatus;
+use raftlog_history::committed::ReadError;
 use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
-use raftlog_replicator_log::AuditStatus;
-use raftlog_replicator_log::committed::ReadError;
-use replicate_log::Malformed;
-use replicate_log::relayed::OUTSIDE_PREFIXES;
+use raftlog_replicate_log::Malformed;
+use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
 

@@ -7,10 +7,10 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use raftlog_executors::{ExecuteOn, ExecutorKind};
+use raftlog_history::AuditStatus;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_executors::{ExecuteOn, ExecutorKind};
-use raftlog_replicator_log::AuditStatus;
 
 use crate::core::Status;
 

@@ -31,7 +31,7 @@ use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::MemberId;
-use replicate_log::relayed::PULLS_MAX;
+use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};

@@ -16,7 +16,7 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::Member;
-use replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::Erasure;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Channel;

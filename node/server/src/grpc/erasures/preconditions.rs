@@ -3,7 +3,7 @@
 use raftlog_core::Status;
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::{FeatureLevel, Holdback};
-use replicate_log::erasure::PENDING_MAX;
+use raftlog_replicate_log::erasure::PENDING_MAX;
 use tonic::Code;
 
 use crate::config::Config;

@@ -1,0 +1,169 @@
+//! Builds a chunk. It will be the only copy of its operations, so each block is decoded again and compared with them.
+
+use bytes::Bytes;
+use raftlog_replicate_log::erasure::Mask;
+use raftlog_replicate_log::{Operation, OperationPosition};
+
+use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, Block};
+use crate::compression;
+use crate::damage::Damage;
+use crate::record::{Previous, STUB_GROWTH_MAX};
+use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, EXPANDED_BYTES_MAX};
+
+/// The hashes of a stub take this many bytes, because they do not compress.
+const STUB_STORED_BYTES: usize = 16;
+
+/// A chunk that takes further operations. After an error it must be dropped.
+#[derive(Debug)]
+pub struct ChunkBuilder {
+    before: OperationPosition,
+    /// The complete blocks, with their offsets in `stored`.
+    blocks: Vec<Block>,
+    stored: Vec<u8>,
+    expanded_bytes: usize,
+    operations: usize,
+    /// The records of the open block, and their operations.
+    records: Vec<u8>,
+    originals: Vec<Operation>,
+    previous: Previous,
+}
+
+impl ChunkBuilder {
+    /// An empty chunk for the operations after this position.
+    pub fn after(before: OperationPosition) -> Self {
+        Self {
+            before,
+            blocks: Vec::new(),
+            stored: Vec::new(),
+            expanded_bytes: 0,
+            operations: 0,
+            records: Vec::new(),
+            originals: Vec::new(),
+            previous: Previous::before_block(before),
+        }
+    }
+
+    /// The position before the first operation.
+    pub fn before(&self) -> OperationPosition {
+        self.before
+    }
+
+    /// The position that the next operation follows.
+    pub fn last(&self) -> OperationPosition {
+        self.previous.position
+    }
+
+    /// Whether it has no operation.
+    pub fn is_empty(&self) -> bool {
+        self.last() == self.before
+    }
+
+    /// The length of the complete blocks.
+    pub fn bytes(&self) -> usize {
+        self.stored.len()
+    }
+
+    /// Whether another operation could exceed a limit of the format, now or as a stub.
+    pub fn is_full(&self) -> bool {
+        let stored_bytes = self.stored.len() + self.operations * STUB_STORED_BYTES;
+        let expanded_bytes = self.expanded_bytes + self.operations * STUB_GROWTH_MAX;
+        self.blocks.len() == BLOCKS_MAX
+            || table::front_bytes(BLOCKS_MAX) + stored_bytes + BLOCK_BYTES_MAX > CHUNK_BYTES_MAX
+            || expanded_bytes + BLOCK_BYTES_MAX > EXPANDED_BYTES_MAX
+    }
+
+    /// Adds the next operation to a chunk that is not full. If it does not continue the hashes, this or a later call fails.
+    pub fn push(&mut self, operation: Operation) -> Result<(), Damage> {
+        assert!(!self.is_full(), "a full chunk takes no operation");
+        self.add(operation);
+        if self.records.len() >= BLOCK_BYTES || self.originals.len() == BLOCK_OPERATIONS_MAX {
+            self.close_block()?;
+        }
+        Ok(())
+    }
+
+    /// Completes the open block, if there is one. The chunk may then be full.
+    pub fn end_block(&mut self) -> Result<(), Damage> {
+        if self.originals.is_empty() {
+            return Ok(());
+        }
+        self.close_block()
+    }
+
+    /// Adds a block of another chunk without compressing it again. The caller has expanded and checked it.
+    pub fn push_block(&mut self, block: Block, stored: &[u8]) {
+        assert!(!self.is_full(), "a full chunk takes no block");
+        self.add_block(block, stored);
+    }
+
+    fn add_block(&mut self, block: Block, stored: &[u8]) {
+        assert!(self.originals.is_empty(), "the open block was ended");
+        let end = self.blocks.last().map_or(self.before, |last| last.last);
+        assert_eq!(block.before, end, "blocks adjoin");
+        let offset = self.stored.len();
+        self.stored.extend_from_slice(stored);
+        self.expanded_bytes += block.expanded_bytes;
+        self.operations +=
+            usize::try_from(block.last.index.since(end.index)).expect("a block has few operations");
+        self.blocks.push(Block { offset, ..block });
+        self.previous = Previous::before_block(block.last);
+    }
+
+    /// The bytes of a chunk that is not empty.
+    pub fn finish(mut self, owner: u64) -> Result<Bytes, Damage> {
+        self.end_block()?;
+        let mut chunk = table::encode(owner, &self.blocks);
+        chunk.extend_from_slice(&self.stored);
+        table::verify(&chunk)?;
+        Ok(chunk.into())
+    }
+
+    fn add(&mut self, operation: Operation) {
+        self.previous.put(&operation, &mut self.records);
+        self.originals.push(operation);
+    }
+
+    fn close_block(&mut self) -> Result<(), Damage> {
+        let stored =
+            compression::compress(&self.records).unwrap_or_else(|| Bytes::copy_from_slice(&self.records));
+        let block = Block {
+            offset: self.stored.len(),
+            stored_bytes: stored.len(),
+            expanded_bytes: self.records.len(),
+            crc: crc32fast::hash(&stored),
+            before: self.blocks.last().map_or(self.before, |block| block.last),
+            last: self.last(),
+        };
+        let mut decoded = block.expand(stored.clone())?;
+        for original in self.originals.drain(..) {
+            let index = original.index;
+            if decoded.next() != Some(Ok(original)) {
+                return Err(Damage::Unfaithful(index));
+            }
+        }
+        self.records.clear();
+        self.add_block(block, &stored);
+        Ok(())
+    }
+}
+
+/// A chunk with the same positions and blocks, in which the selected operations are stubs. `None` if the chunk obeys the mask already.
+pub fn rewrite(chunk: &Bytes, mask: &Mask) -> Result<Option<Bytes>, Damage> {
+    let (head, blocks) = table::verify(chunk)?;
+    let mut builder = ChunkBuilder::after(head.before);
+    let mut has_changed = false;
+    for block in blocks {
+        let stored = chunk.slice(block.extent());
+        let mut operations = block.expand(stored.clone())?.collect::<Result<Vec<_>, _>>()?;
+        if mask.apply(&mut operations) {
+            has_changed = true;
+            for operation in operations {
+                builder.add(operation);
+            }
+            builder.close_block()?;
+        } else {
+            builder.add_block(block, &stored);
+        }
+    }
+    has_changed.then(|| builder.finish(head.owner)).transpose()
+}

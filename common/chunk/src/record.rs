@@ -1,0 +1,201 @@
+//! An operation in a block. Numbers are varints of Protocol Buffers, and bytes follow their length.
+//!
+//! | field | present |
+//! | --- | --- |
+//! | kind: (1) it has attributes; (2) it is a stub | always |
+//! | the difference of its term to the previous term | always |
+//! | the difference of its time to the previous time in the block, or to 0 | with attributes |
+//! | flags: (1) the submission continues; (2) a submitter follows; (4) an envelope follows | with attributes |
+//! | the submitter, which is otherwise the previous one in the block, or anonymous | by flag |
+//! | the [`Envelope`] with subject and headers | by flag |
+//! | the data | unless it is a stub |
+//! | the running hash and the attributes hash, as little-endian u64 | in a stub |
+//!
+//! A *stub* stands for an erased operation. Its data are [`STUB_DATA`]. It keeps the hashes of the original, from which those of the next
+//! operation continue.
+//!
+//! The uncompressed segments of archives have the same fields in another frame, so the functions for single fields are public.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use prost::encoding::{decode_varint, encode_varint};
+use raftlog_application::attributes::{
+    Attributes, ENVELOPE_BYTES_MAX, Envelope, SUBMITTER_BYTES_MAX, Submitter,
+};
+use raftlog_application::entry::OPERATION_BYTES_MAX;
+use raftlog_raft::ids::Term;
+use raftlog_replicate_log::erasure::STUB_DATA;
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_time::UnixMicros;
+use thiserror::Error;
+
+/// A stub is at most this much longer than the record that it replaces: it has two hashes and a header.
+pub(crate) const STUB_GROWTH_MAX: usize = 40;
+/// A record has seven varints of at most ten bytes.
+const NUMBERS_BYTES_MAX: usize = 7 * 10;
+pub(crate) const RECORD_BYTES_MAX: usize =
+    NUMBERS_BYTES_MAX + SUBMITTER_BYTES_MAX + ENVELOPE_BYTES_MAX + OPERATION_BYTES_MAX;
+
+/// Bits of the kind.
+const HAS_ATTRIBUTES: u64 = 1;
+const IS_STUB: u64 = 2;
+
+/// Flags of attributes.
+const CONTINUES: u64 = 1;
+const HAS_SUBMITTER: u64 = 2;
+const HAS_ENVELOPE: u64 = 4;
+
+/// Why an operation cannot be decoded. Its text continues "operation N".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the texts describe the variants")]
+pub enum Flaw {
+    #[error("is cut short")]
+    CutShort,
+    #[error("has unknown flags")]
+    Flags,
+    #[error("has an invalid submitter")]
+    Submitter,
+    #[error("has an invalid subject or header")]
+    Envelope,
+}
+
+/// The values that the next record of a block is relative to.
+#[derive(Debug)]
+pub(crate) struct Previous {
+    pub(crate) position: OperationPosition,
+    /// Only the time and the submitter are set.
+    attributes: Attributes,
+}
+
+impl Previous {
+    pub(crate) fn before_block(position: OperationPosition) -> Self {
+        Self {
+            position,
+            attributes: Attributes::default(),
+        }
+    }
+
+    pub(crate) fn put(&mut self, operation: &Operation, out: &mut Vec<u8>) {
+        let kind = bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_STUB, operation.is_erased);
+        encode_varint(kind, out);
+        encode_varint(operation.term.0.wrapping_sub(self.position.term.0), out);
+        if let Some(attributes) = &operation.attributes {
+            put_attributes(attributes, &self.attributes, out);
+        }
+        if operation.is_erased {
+            out.put_u64_le(operation.running_hash);
+            out.put_u64_le(operation.position().attributes_hash);
+        } else {
+            put_bytes(&operation.data, out);
+        }
+        self.advance(operation);
+    }
+
+    pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<Operation, Flaw> {
+        let kind = get_number(from)?;
+        if kind & !(HAS_ATTRIBUTES | IS_STUB) != 0 {
+            return Err(Flaw::Flags);
+        }
+        let mut operation = Operation {
+            index: self.position.index + 1,
+            term: Term(self.position.term.0.wrapping_add(get_number(from)?)),
+            running_hash: 0,
+            data: Bytes::from_static(STUB_DATA),
+            attributes: None,
+            is_erased: kind & IS_STUB != 0,
+        };
+        if kind & HAS_ATTRIBUTES != 0 {
+            operation.attributes = Some(get_attributes(from, &self.attributes)?);
+        }
+        let mut stored_hash = None;
+        if kind & IS_STUB == 0 {
+            operation.data = get_bytes(from)?;
+            operation.running_hash = operation.expected_hash(self.position);
+        } else {
+            operation.running_hash = get_hash(from)?;
+            stored_hash = Some(get_hash(from)?);
+        }
+        if let Some(attributes) = &mut operation.attributes {
+            attributes.hash =
+                stored_hash.unwrap_or_else(|| attributes.expected_hash(self.position.attributes_hash));
+        }
+        self.advance(&operation);
+        Ok(operation)
+    }
+
+    fn advance(&mut self, operation: &Operation) {
+        self.position = operation.position();
+        if let Some(attributes) = &operation.attributes {
+            self.attributes.time = attributes.time;
+            self.attributes.submitter = attributes.submitter.clone();
+        }
+    }
+}
+
+fn bit(bit: u64, is_set: bool) -> u64 {
+    if is_set { bit } else { 0 }
+}
+
+/// Appends the fields from the time to the envelope.
+pub fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut Vec<u8>) {
+    let has_submitter = attributes.submitter != previous.submitter;
+    let has_envelope = !attributes.envelope.is_empty();
+    let flags = bit(CONTINUES, attributes.continues)
+        | bit(HAS_SUBMITTER, has_submitter)
+        | bit(HAS_ENVELOPE, has_envelope);
+    encode_varint(attributes.time.0.wrapping_sub(previous.time.0), out);
+    encode_varint(flags, out);
+    if has_submitter {
+        put_bytes(attributes.submitter.as_bytes(), out);
+    }
+    if has_envelope {
+        put_bytes(attributes.envelope.as_bytes(), out);
+    }
+}
+
+/// Takes the output of [`put_attributes`], and leaves the hash at 0.
+pub fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, Flaw> {
+    let time = UnixMicros(previous.time.0.wrapping_add(get_number(from)?));
+    let flags = get_number(from)?;
+    if flags & !(CONTINUES | HAS_SUBMITTER | HAS_ENVELOPE) != 0 {
+        return Err(Flaw::Flags);
+    }
+    let submitter = match flags & HAS_SUBMITTER {
+        0 => previous.submitter.clone(),
+        _ => Submitter::new(get_bytes(from)?).map_err(|_| Flaw::Submitter)?,
+    };
+    let envelope = match flags & HAS_ENVELOPE {
+        0 => Envelope::default(),
+        _ => Envelope::decode(get_bytes(from)?).map_err(|_| Flaw::Envelope)?,
+    };
+    Ok(Attributes {
+        envelope,
+        time,
+        submitter,
+        continues: flags & CONTINUES != 0,
+        hash: 0,
+    })
+}
+
+/// Appends bytes after their length.
+pub fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    encode_varint(bytes.len() as u64, out);
+    out.extend_from_slice(bytes);
+}
+
+/// Takes the output of [`put_bytes`], without a copy.
+pub fn get_bytes(from: &mut Bytes) -> Result<Bytes, Flaw> {
+    let length = usize::try_from(get_number(from)?).unwrap_or(usize::MAX);
+    if length > OPERATION_BYTES_MAX || length > from.remaining() {
+        return Err(Flaw::CutShort);
+    }
+    Ok(from.split_to(length))
+}
+
+/// Takes a varint.
+pub fn get_number(from: &mut Bytes) -> Result<u64, Flaw> {
+    decode_varint(from).map_err(|_| Flaw::CutShort)
+}
+
+fn get_hash(from: &mut Bytes) -> Result<u64, Flaw> {
+    from.try_get_u64_le().map_err(|_| Flaw::CutShort)
+}

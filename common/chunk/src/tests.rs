@@ -1,0 +1,164 @@
+use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::entry::OPERATION_BYTES_MAX;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::OperationPosition;
+use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_time::UnixMicros;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+use crate::block::BLOCK_BYTES_MAX;
+
+/// A log with these data. Operations have attributes from the third on.
+fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<Operation> {
+    let mut previous = OperationPosition::default();
+    let next = |data: Vec<u8>| {
+        let index = previous.index.0 + 1;
+        let mut attributes = Attributes {
+            envelope: Envelope::new(&format!("orders/{}", index % 7), [("type", "placed")]).unwrap(),
+            time: UnixMicros(1_000_000 + index),
+            submitter: Submitter::new(if index % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),
+            continues: index % 5 == 1,
+            hash: 0,
+        };
+        attributes.hash = attributes.expected_hash(previous.attributes_hash);
+        let mut operation = Operation {
+            index: OperationIndex(index),
+            term: Term(1 + index / 10),
+            running_hash: 0,
+            data: data.into(),
+            attributes: (index > 2).then_some(attributes),
+            is_erased: false,
+        };
+        operation.running_hash = operation.expected_hash(previous);
+        previous = operation.position();
+        operation
+    };
+    data.into_iter().map(next).collect()
+}
+
+fn orders(count: usize) -> Vec<Operation> {
+    log((0..count).map(|number| format!("{number:>400}").into_bytes()))
+}
+
+/// A chunk with as many of the operations as fit.
+fn chunk(operations: &[Operation]) -> Result<Bytes, Damage> {
+    let mut builder = ChunkBuilder::after(OperationPosition::default());
+    for operation in operations {
+        if !builder.is_full() {
+            builder.push(operation.clone())?;
+        }
+    }
+    builder.finish(7)
+}
+
+#[test]
+fn head_page_and_block_lead_to_an_operation() {
+    let written = orders(3_000);
+    let bytes = chunk(&written).unwrap();
+    assert_eq!(decode(&bytes).unwrap().1, written);
+    let head = Head::decode(&bytes[..HEAD_BYTES_MAX]).unwrap();
+    assert_ne!(head.page_of(OperationIndex(1)), head.page_of(head.last.index));
+    for wanted in written.iter().step_by(37) {
+        let page = head.page_of(wanted.index).unwrap();
+        let blocks = page.decode(&bytes[page.extent()]).unwrap();
+        let block = blocks
+            .iter()
+            .find(|block| block.last.index >= wanted.index)
+            .unwrap();
+        let mut operations = block.expand(bytes.slice(block.extent())).unwrap();
+        assert!(operations.any(|operation| operation.as_ref() == Ok(wanted)));
+    }
+}
+
+#[test]
+fn every_changed_bit_and_every_missing_end_is_noticed() {
+    let bytes = chunk(&orders(100)).unwrap();
+    for at in 0..bytes.len() {
+        assert_eq!(decode(&bytes.slice(..at)), Err(Damage::CutShort));
+        for bit in 0..8 {
+            let mut changed = bytes.to_vec();
+            changed[at] ^= 1 << bit;
+            assert!(verify(&changed).is_err(), "bit {bit} of byte {at}");
+        }
+    }
+}
+
+#[test]
+fn the_largest_operations_keep_a_chunk_within_its_limits() {
+    let zeros = vec![0; OPERATION_BYTES_MAX];
+    let mut noise = zeros.clone();
+    ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut noise);
+    for (data, fitting) in [(noise, 7), (zeros, 63)] {
+        let written = log(vec![data; fitting + 1]);
+        let bytes = chunk(&written).unwrap();
+        assert!(bytes.len() <= CHUNK_BYTES_MAX);
+        assert!(decode(&bytes).unwrap().1 == written[..fitting]);
+    }
+}
+
+#[test]
+fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
+    let bomb = zstd::bulk::compress(&vec![0; BLOCK_BYTES_MAX + 1], 1).unwrap();
+    for (expanded_bytes, expected) in [
+        (BLOCK_BYTES_MAX, Damage::Block(table::front_bytes(1))),
+        (BLOCK_BYTES_MAX + 1, Damage::Table),
+    ] {
+        let block = Block {
+            offset: 0,
+            stored_bytes: bomb.len(),
+            expanded_bytes,
+            crc: crc32fast::hash(&bomb),
+            before: OperationPosition::default(),
+            last: orders(1)[0].position(),
+        };
+        let bytes = [table::encode(7, &[block]), bomb.clone()].concat();
+        assert_eq!(decode(&bytes.into()), Err(expected));
+    }
+}
+
+#[test]
+fn operations_that_would_read_differently_make_no_chunk() {
+    let mut changed = orders(9);
+    changed[4].data = "other".into();
+    assert_eq!(chunk(&changed), Err(Damage::Unfaithful(OperationIndex(5))));
+    changed.remove(4);
+    assert_eq!(chunk(&changed), Err(Damage::Unfaithful(OperationIndex(6))));
+}
+
+#[test]
+fn a_stub_keeps_its_position_and_later_hashes_continue_from_it() {
+    let mut written = orders(3_000);
+    let old = chunk(&written).unwrap();
+    let mask = mask_of(Erasure {
+        indexes: [1, 5, 3_000].into(),
+        ..Erasure::default()
+    });
+    let new = rewrite(&old, &mask).unwrap().unwrap();
+    assert!(mask.apply(&mut written));
+    assert_eq!(decode(&new).unwrap().1, written);
+    assert_eq!(decode(&chunk(&written).unwrap()).unwrap().1, written);
+    assert_eq!(rewrite(&new, &mask), Ok(None), "it obeys already");
+}
+
+#[test]
+fn a_full_chunk_has_room_for_stubs_that_are_longer_than_their_operations() {
+    let old = chunk(&log(vec![vec![0]; 600_000])).unwrap();
+    let mask = mask_of(Erasure {
+        prefixes: ["orders/".to_owned()].into(),
+        ..Erasure::default()
+    });
+    let new = rewrite(&old, &mask).unwrap().unwrap();
+    let (head, operations) = decode(&new).unwrap();
+    assert_eq!(head.last, verify(&old).unwrap().0.last);
+    assert!(new.len() > old.len() && operations[2..].iter().all(|operation| operation.is_erased));
+}
+
+fn mask_of(selection: Erasure) -> Mask {
+    Mask::from_iter([&Erasure {
+        from: 1,
+        through: u64::MAX,
+        ..selection
+    }])
+}

@@ -1,0 +1,167 @@
+//! Makes a consumer obey erasures. Reads leave stubs out, so those are done like operations that do not match. That leaves the operations
+//! in memory, queues that have failed at an erased operation, and errors of workers, which may quote the data.
+//!
+//! A consumer reads the `$erase` operations itself, and stores the last that it obeys. So the next leader continues there, and each node
+//! can tell when its table has no such errors any more.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
+use raftlog_time::Time;
+
+use super::Consumer;
+use super::ahead::Ahead;
+use super::budget::READ_BYTES_MAX;
+use super::queue::{Queue, State};
+use crate::effect::Effect;
+use crate::read::{Found, Purpose, Selection};
+use crate::settings::Order;
+use crate::{AT_ONCE, Context, filter};
+
+#[derive(Debug, Default)]
+pub(super) struct Erasures {
+    /// The consumer obeys the erasures up to this index.
+    pub(super) obeyed: OperationIndex,
+    /// The queues whose worker may still have erased data. Its errors are dropped, and its failure does not count.
+    pub(super) leased: BTreeSet<Arc<str>>,
+}
+
+impl Consumer {
+    /// Drops the operations in memory, and the reads in progress.
+    pub(crate) fn forget_operations(&mut self, context: &mut Context) {
+        context.effects.push(Effect::Forget(self.generation));
+        self.generation = context.next_generation();
+        self.reads.give_up();
+        self.tally = None;
+        self.ahead = Ahead::after(self.ahead.position());
+        for subject in self.queues.select(|_, queue| queue.is_reading) {
+            self.queues.edit(&subject, |queue| queue.is_reading = false);
+        }
+        self.empty_caches_of_queues();
+        self.deadline = AT_ONCE;
+    }
+
+    pub(crate) fn obeys_erasures(&self, context: &Context) -> bool {
+        self.erasures.obeyed >= context.last_erasure
+    }
+
+    pub(super) fn read_erasures(&mut self, context: &mut Context) {
+        if !self.obeys_erasures(context) && !self.reads.is_reading_erasures {
+            self.reads.is_reading_erasures = true;
+            let selection = Selection::Subject(ERASE_SUBJECT.into());
+            let from = self.erasures.obeyed + 1;
+            let read = self.read_of(
+                Purpose::Erasures,
+                selection,
+                from,
+                Some(context.last_erasure),
+                READ_BYTES_MAX,
+            );
+            context.effects.push(Effect::Read(read));
+        }
+    }
+
+    pub(super) fn erasures_read(&mut self, now: Time, found: Found) {
+        self.reads.is_reading_erasures = false;
+        match found {
+            Found::Operations { operations, through } => {
+                for erasure in operations
+                    .iter()
+                    .filter_map(|it| Erasure::decode(OperationIndex(it.index), &it.data))
+                {
+                    self.obey(now, &erasure);
+                    self.clear_errors_of_batches(&erasure);
+                }
+                self.erasures.obeyed = through;
+            }
+            Found::Gone { first } => self.erasures.obeyed = first - 1,
+            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return,
+        }
+        self.unstored.concerns_workers = true;
+    }
+
+    fn obey(&mut self, now: Time, erasure: &Erasure) {
+        let order = self.settings.order;
+        let concerns_filter = self.may_match(erasure);
+        let concerns = |subject: &str, queue: &Queue| {
+            let first = queue.shown_index();
+            let is_in_range = erasure.may_select_in(first, queue.last);
+            let is_named = match order {
+                // An error may also quote operations of its subject that are done.
+                Order::Subject => erasure.subjects.contains(subject) || is_in_range && erasure.names(subject),
+                Order::Log => is_in_range && concerns_filter,
+            };
+            let leased = queue.lease.iter().flat_map(|lease| &lease.operations);
+            let mut seen = leased.map(|(index, _)| *index).chain([first]);
+            is_named || seen.any(|index| erasure.has_index_in(index, index))
+        };
+        for subject in self.queues.select(concerns) {
+            let ready = self.queues.next_turn();
+            self.queues.edit(&subject, |queue| {
+                queue.error.clear();
+                if queue.is_leased() {
+                    self.erasures.leased.insert(Arc::clone(&subject));
+                } else if erasure.selects(queue.next, &subject) {
+                    forgive(queue, ready);
+                } else {
+                    // The worker of an expired lease could still report an error.
+                    queue.lease = None;
+                    queue.is_unchecked |= order == Order::Log;
+                }
+            });
+            // Only an active consumer reads for its queues, and so finds that they are empty.
+            self.activate(now);
+        }
+    }
+
+    /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.
+    fn clear_errors_of_batches(&mut self, erasure: &Erasure) {
+        let may_quote = |_: &str, queue: &Queue| {
+            !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
+        };
+        for subject in self.queues.select(may_quote) {
+            self.queues.edit(&subject, |queue| queue.error.clear());
+        }
+    }
+
+    /// Whether an operation can match both the filter and the texts of an erasure.
+    fn may_match(&self, erasure: &Erasure) -> bool {
+        let own = &self.settings.filter;
+        let mut own_texts = own.subjects.iter().chain(&own.prefixes);
+        let mut texts = erasure.subjects.iter().chain(&erasure.prefixes);
+        texts.any(|text| filter::matches(own, text)) || own_texts.any(|text| erasure.names(text))
+    }
+
+    /// Drops what the workers with erased data have reported since the last poll.
+    pub(super) fn disregard_erased_leases(&mut self) {
+        for subject in std::mem::take(&mut self.erasures.leased) {
+            let queue = self.queues.all().get(&subject);
+            if queue.is_some_and(Queue::is_leased) {
+                if queue.is_some_and(|queue| !queue.error.is_empty()) {
+                    self.queues.edit(&subject, |queue| queue.error.clear());
+                }
+                self.erasures.leased.insert(subject);
+            } else {
+                let ready = self.queues.next_turn();
+                self.queues.edit(&subject, |queue| forgive(queue, ready));
+                // The tally has left out stubs that the worker has acknowledged, or has counted some that it has not.
+                self.tally = None;
+            }
+        }
+    }
+}
+
+/// Lets a queue without a running lease begin again with its next operation that is not erased.
+fn forgive(queue: &mut Queue, ready: State) {
+    queue.lease = None;
+    queue.clear_failures();
+    queue.rewind();
+    if matches!(
+        queue.state,
+        State::Parked | State::Waiting { .. } | State::Scheduled { .. }
+    ) {
+        queue.state = ready;
+    }
+}

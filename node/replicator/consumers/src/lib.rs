@@ -1,0 +1,287 @@
+//! Consumers, as the leader's replicator serves them: events in, effects out. No I/O, no clock, no threads.
+//!
+//! A consumer has a **position** and a table of **open queues**. One invariant says everything:
+//!
+//! > A matching operation is done if and only if its index is at most the position, and its queue is not open with a next index at or
+//! > below it.
+//!
+//! It holds in memory after every event. A checkpoint copies position and queues together, so it holds in the [stored] table too, which
+//! only lacks the latest acknowledgements.
+//!
+//! A driver passes the node's messages, the [`Call`]s of clients and the results of [`Read`]s to [`ConsumerCore`]. After each, and at the
+//! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`Effect`]s.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | match | a committed operation that the consumer's filter selects, unless it is erased |
+//! | queue | the matches of one subject, or all matches if the order is `log` |
+//! | open queue | a queue with a match that the position has passed, and that is not done |
+//! | scheduled | a match is scheduled until the consumer's delay has passed, and then **due** |
+//! | worker | a client that pulls leases, and acknowledges them |
+//! | lease | the next operations of one queue, which one worker has for a limited time |
+//! | command | a call that changes a consumer: declare, delete, retry, drop, reset, pause, resume or redeliver |
+//! | checkpoint | an entry of the node's log with the changes of the stored table |
+//! | handover | the end of an epoch before a planned stop, which stores the running leases for the next |
+//! | epoch | a period in which this replicator serves consumers; it begins from the committed table |
+
+mod access;
+mod api;
+mod consumer;
+mod effect;
+mod epoch;
+mod filter;
+mod log_clock;
+mod owner;
+mod read;
+mod settings;
+pub mod stored;
+mod worker_name;
+
+use std::time::Duration;
+
+use raftlog_application::codec::DecodeError;
+use raftlog_application::table::Table;
+use raftlog_planted::{Planted, plant};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::ConsumersControl;
+use raftlog_time::Time;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+pub use api::{Call, CallId, Intake, Refusal, Request, Response, changed_consumer, start_of};
+pub use effect::Effect;
+use epoch::Epoch;
+pub use filter::matches;
+use log_clock::LogClock;
+pub use read::{Found, Generation, Purpose, Read, Selection, weight};
+pub use settings::{Order, Settings, check_name};
+pub use worker_name::WorkerName;
+
+/// The minimum time between two checkpoints.
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// At this interval, positions move past the operations that do not match, and consumers review their workers. All do so at the same time,
+/// so that one checkpoint stores the changes.
+const POSITION_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A deadline that has always passed, so that the next poll does the work.
+const AT_ONCE: Time = Time(0);
+
+/// Bounds that only tests change, to reach them with little data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Maximum number of open queues of a consumer.
+    pub queues_max: usize,
+    /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
+    /// this much each. If there are more, they share eight times this much. If there are fewer, a backlog of many
+    /// subjects may use the rest.
+    pub cache_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            queues_max: 10_000,
+            cache_bytes: 8 << 20,
+        }
+    }
+}
+
+/// The state that all consumers of a replicator share.
+#[derive(Debug)]
+struct Context {
+    limits: Limits,
+    planted: Planted,
+    random: ChaCha8Rng,
+    last_generation: u64,
+    /// The last committed `$erase` operation, or 0.
+    last_erasure: OperationIndex,
+    /// `None` below feature level 5, where the node does not report the time of the log.
+    log_clock: Option<LogClock>,
+    /// The effects that the next poll returns.
+    effects: Vec<Effect>,
+}
+
+impl Context {
+    /// Whether the formats and settings of feature level 5 may be stored.
+    fn has_level_5(&self) -> bool {
+        self.log_clock.is_some()
+    }
+
+    fn next_generation(&mut self) -> Generation {
+        self.last_generation += 1;
+        Generation(self.last_generation)
+    }
+
+    fn token_prefix(&mut self) -> u64 {
+        let prefix = self.random.random();
+        plant!(self.planted, TokensRepeat, let prefix = 0);
+        prefix
+    }
+
+    fn answer(&mut self, id: CallId, answer: Result<Response, Refusal>) {
+        self.effects.push(Effect::Answer(id, answer));
+    }
+}
+
+/// All consumers of a replicator. It serves them only during an epoch, which its node begins when it leads.
+#[derive(Debug)]
+pub struct ConsumerCore {
+    context: Context,
+    /// The parts of the table that the node has sent so far. The next epoch begins from them.
+    loaded: Table,
+    epoch: Option<Epoch>,
+    /// The process is about to end, so no further epoch begins.
+    is_stopping: bool,
+}
+
+impl ConsumerCore {
+    /// `seed` has to differ between processes, because tokens derive from it.
+    pub fn new(limits: Limits, planted: Planted, seed: u64) -> Self {
+        let context = Context {
+            limits,
+            planted,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            last_generation: 0,
+            last_erasure: OperationIndex(0),
+            log_clock: None,
+            effects: Vec::new(),
+        };
+        Self {
+            context,
+            loaded: Table::default(),
+            epoch: None,
+            is_stopping: false,
+        }
+    }
+
+    /// Takes a message of the node. The driver passes [`ConsumersControl::End`] when the stream ends. Fails if the table is invalid.
+    pub fn control(&mut self, now: Time, control: ConsumersControl) -> Result<(), DecodeError> {
+        match (control, &mut self.epoch) {
+            (ConsumersControl::Load(part), _) => {
+                self.loaded.apply(&part);
+                stored::check_size(&self.loaded).inspect_err(|_| self.loaded = Table::default())?;
+            }
+            (ConsumersControl::Begin(number), _) => {
+                let table = self.end_epoch();
+                if !self.is_stopping {
+                    self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
+                }
+            }
+            (ConsumersControl::LogTime(reported), epoch) => {
+                self.context.log_clock = Some(LogClock {
+                    reported,
+                    reported_at: now,
+                });
+                if let Some(epoch) = epoch {
+                    epoch.time_reported(&self.context);
+                }
+            }
+            (ConsumersControl::End, _) => {
+                self.end_epoch();
+                self.context.log_clock = None;
+            }
+            (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(),
+            (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
+            (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(&self.context),
+            (_, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the current epoch, if any. Returns the table that was loaded for the next.
+    fn end_epoch(&mut self) -> Table {
+        if let Some(epoch) = self.epoch.take() {
+            epoch.end(&mut self.context);
+        }
+        std::mem::take(&mut self.loaded)
+    }
+
+    /// Prepares a clean stop of this process. From feature level 5 on, the epoch stores progress and leases as for a handover, although the
+    /// node has not asked for that. The driver goes on until [`Self::has_stopped`].
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        if let Some(epoch) = self.epoch.as_mut().filter(|_| self.context.has_level_5()) {
+            epoch.stop(&self.context);
+        }
+    }
+
+    /// Whether [`Self::stop`] was called, and waiting would store nothing more.
+    pub fn has_stopped(&self) -> bool {
+        self.is_stopping && !self.epoch.as_ref().is_some_and(Epoch::is_storing_last_state)
+    }
+
+    /// Whether calls are served now.
+    pub fn is_serving(&self) -> bool {
+        self.epoch.as_ref().is_some_and(Epoch::is_serving)
+    }
+
+    /// Whether workers or clients wait for new operations, so that the node should report commits without delay.
+    pub fn is_awaited(&self) -> bool {
+        self.epoch.as_ref().is_some_and(Epoch::is_awaited)
+    }
+
+    /// The weight of all operations in memory.
+    pub fn cached_bytes(&self) -> usize {
+        self.epoch.as_ref().map_or(0, Epoch::cached_bytes)
+    }
+
+    /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
+    pub fn uncommitted(&self, name: &str) -> Option<stored::Stored> {
+        Some(self.epoch.as_ref()?.consumer(name)?.to_stored(&self.context))
+    }
+
+    /// Takes the call of a client.
+    pub fn call(&mut self, now: Time, id: CallId, call: Call) -> Intake {
+        let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
+            self.context.answer(id, Err(Refusal::NotLeading));
+            return Intake::Taken;
+        };
+        epoch.call(now, id, call, &mut self.context)
+    }
+
+    /// Forgets a waiting pull whose client has gone, so that it gets no lease.
+    pub fn cancel(&mut self, id: CallId) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.cancel(id);
+        }
+    }
+
+    /// Takes the result of a read.
+    pub fn found(&mut self, now: Time, read: &Read, found: Found) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.found(now, read, found, &self.context);
+        }
+    }
+
+    /// Notes that the replicator has taken a snapshot at this operation, so members may soon drop the operations up to it. Positions are
+    /// therefore moved and stored up to that index now. Otherwise, the next leader would have to search operations that are gone.
+    pub fn snapshot_taken(&mut self, index: OperationIndex) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.store_positions_through(index);
+        }
+    }
+
+    /// Takes the index of the last committed `$erase` operation. The driver calls this before a poll whose commit index includes it.
+    pub fn erasure_committed(&mut self, index: OperationIndex) {
+        if index > self.context.last_erasure {
+            self.context.last_erasure = index;
+            if let Some(epoch) = &mut self.epoch {
+                epoch.forget_operations(&mut self.context);
+            }
+        }
+    }
+
+    /// Does everything that is due. `commit` is the replicator's commit index.
+    pub fn poll(&mut self, now: Time, commit: OperationIndex) -> Vec<Effect> {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.poll(now, commit, &mut self.context);
+        }
+        std::mem::take(&mut self.context.effects)
+    }
+
+    /// When to poll again without an event. New commits need no poll, because a [`Purpose::Scan`] waits for them.
+    pub fn deadline(&self) -> Time {
+        self.epoch.as_ref().map_or(Time::NEVER, Epoch::deadline)
+    }
+}

@@ -1,0 +1,584 @@
+//! The core with a log in memory, and a node that commits at once. Time passes only from deadline to deadline, so a missing one shows.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_application::table::{Change, Changes, Table};
+use raftlog_consumers::stored::{self, Stored};
+use raftlog_consumers::{
+    Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Refusal, Request, Response, Selection,
+    weight,
+};
+use raftlog_planted::Planted;
+use raftlog_proto::v1::consumer_start::At;
+use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Checkpoint, ConsumersControl};
+use raftlog_time::{Time, UnixMicros};
+
+pub(crate) type CallResult = Result<Response, Refusal>;
+
+pub(crate) type Command = fn(&Rig) -> Request;
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Cost {
+    pub(crate) reads: usize,
+    /// The weight of the operations that were read.
+    pub(crate) bytes: usize,
+    pub(crate) cached_bytes_max: usize,
+}
+
+pub(crate) struct Rig {
+    pub(crate) core: ConsumerCore,
+    pub(crate) now: Time,
+    pub(crate) caller: ConsumerCaller,
+    /// The consumer that calls are about.
+    pub(crate) name: String,
+    /// The worker that declares and pulls.
+    pub(crate) worker: String,
+    /// The filter in its pulls.
+    pub(crate) filter: Option<v1::ConsumerFilter>,
+    /// The delay in its pulls, in milliseconds.
+    pub(crate) delay: Option<u64>,
+    /// How far the time of the log is ahead of `now`, or `None` below feature level 5.
+    pub(crate) log_time_offset: Option<Duration>,
+    /// The number of queues that each narrower filter has given up.
+    pub(crate) given_up: Vec<usize>,
+    /// The data of the next operations.
+    pub(crate) data: Bytes,
+    pub(crate) log: Vec<LoggedOperation>,
+    by_subject: BTreeMap<String, Vec<u64>>,
+    /// The oldest operation that is kept.
+    pub(crate) first: u64,
+    table: Table,
+    /// Whether the node commits checkpoints.
+    pub(crate) commits: bool,
+    uncommitted: Option<Checkpoint>,
+    pub(crate) checkpoints: Vec<Checkpoint>,
+    reads: VecDeque<Read>,
+    last_call: u64,
+    pub(crate) answers: BTreeMap<CallId, CallResult>,
+    pub(crate) cost: Cost,
+}
+
+pub(crate) fn starting(at: At) -> ConsumerSettings {
+    ConsumerSettings {
+        start: Some(v1::ConsumerStart { at: Some(at) }),
+        ..Default::default()
+    }
+}
+
+/// The default settings, from the first operation on.
+pub(crate) fn defaults() -> ConsumerSettings {
+    starting(At::First(true))
+}
+
+pub(crate) fn delayed(hours: u64) -> ConsumerSettings {
+    ConsumerSettings {
+        delay_milliseconds: Some(hours * 3_600_000),
+        ..defaults()
+    }
+}
+
+pub(crate) fn filtered(subjects: &[&str], prefixes: &[&str]) -> ConsumerSettings {
+    let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect();
+    let subjects = owned(subjects);
+    let prefixes = owned(prefixes);
+    ConsumerSettings {
+        filter: Some(v1::ConsumerFilter { subjects, prefixes }),
+        ..defaults()
+    }
+}
+
+pub(crate) fn ack(lease: &v1::Lease, action: LeaseAction) -> v1::Acknowledgement {
+    v1::Acknowledgement {
+        token: lease.token.clone(),
+        action: action.into(),
+        ..Default::default()
+    }
+}
+
+/// Leases as `a:1,3 b:2#2`: subject, indexes, and the attempt unless it is the first.
+pub(crate) fn shown(leases: &[v1::Lease]) -> String {
+    let show = |lease: &v1::Lease| {
+        let indexes: Vec<_> = lease.operations.iter().map(|it| it.index.to_string()).collect();
+        let attempt = (lease.attempt != 1).then(|| format!("#{}", lease.attempt));
+        format!(
+            "{}:{}{}",
+            lease.subject,
+            indexes.join(","),
+            attempt.unwrap_or_default()
+        )
+    };
+    leases.iter().map(show).collect::<Vec<_>>().join(" ")
+}
+
+/// A retry or a drop with `force`.
+pub(crate) fn forced(mut request: Request) -> Request {
+    match &mut request {
+        Request::Retry(retry) => retry.force = true,
+        Request::Drop(drop) => drop.force = true,
+        other => panic!("{other:?}"),
+    }
+    request
+}
+
+pub(crate) fn leases_of(answer: CallResult) -> Vec<v1::Lease> {
+    let Ok(Response::Pull(response)) = answer else {
+        panic!("{answer:?}")
+    };
+    response.leases
+}
+
+/// The reason of a refusal, or `OK`.
+pub(crate) fn outcome<T>(result: Result<T, Refusal>) -> &'static str {
+    result.map_or_else(|refusal| refusal.reason(), |_| "OK")
+}
+
+impl Rig {
+    pub(crate) fn new(limits: Limits) -> Self {
+        let mut rig = Self {
+            core: ConsumerCore::new(limits, Planted::default(), 1),
+            now: Time(1_000_000),
+            caller: ConsumerCaller {
+                name: "root".into(),
+                admin: true,
+                views_all: true,
+                ..Default::default()
+            },
+            name: "c".into(),
+            worker: String::new(),
+            filter: None,
+            delay: None,
+            log_time_offset: Some(Duration::ZERO),
+            given_up: Vec::new(),
+            data: Bytes::from_static(b"data"),
+            log: Vec::new(),
+            by_subject: BTreeMap::new(),
+            first: 1,
+            table: Table::default(),
+            commits: true,
+            uncommitted: None,
+            checkpoints: Vec::new(),
+            reads: VecDeque::new(),
+            last_call: 0,
+            answers: BTreeMap::new(),
+            cost: Cost::default(),
+        };
+        rig.fail_over();
+        rig
+    }
+
+    /// Operations with these subjects, and a consumer.
+    pub(crate) fn with(subjects: &str, settings: ConsumerSettings) -> Self {
+        let mut rig = Self::new(Limits::default());
+        rig.append(subjects);
+        rig.declare(settings).unwrap();
+        rig
+    }
+
+    /// Commits an operation for each word. `-` has no subject. The time of an operation is 100 times its index.
+    pub(crate) fn append(&mut self, subjects: &str) {
+        for subject in subjects.split_whitespace() {
+            let index = self.log.len() as u64 + 1;
+            let subject = subject.trim_start_matches('-');
+            self.by_subject.entry(subject.into()).or_default().push(index);
+            self.log.push(LoggedOperation {
+                index,
+                subject: subject.into(),
+                data: self.data.clone(),
+                time_micros: index * 100,
+                ..Default::default()
+            });
+        }
+        self.settle();
+    }
+
+    fn commit(&self) -> OperationIndex {
+        OperationIndex(self.log.len() as u64)
+    }
+
+    pub(crate) fn control(&mut self, control: ConsumersControl) {
+        self.core.control(self.now, control).unwrap();
+        self.settle();
+    }
+
+    /// Begins an epoch from the committed table.
+    pub(crate) fn fail_over(&mut self) {
+        self.uncommitted = None;
+        self.commits = true;
+        self.control(ConsumersControl::End);
+        if let Some(offset) = self.log_time_offset {
+            self.control(ConsumersControl::LogTime(UnixMicros(self.now.0) + offset));
+        }
+        let groups = self.table.groups();
+        let parts: Vec<_> = groups
+            .map(|(name, group)| Change::replacing(name, group))
+            .collect();
+        for part in parts {
+            self.control(ConsumersControl::Load(Arc::new(Changes(vec![part]))));
+        }
+        self.control(ConsumersControl::Begin(self.now.0));
+    }
+
+    /// Changes the leader as planned.
+    pub(crate) fn hand_over(&mut self) {
+        self.control(ConsumersControl::Handover);
+        assert!(self.checkpoints.last().unwrap().is_last);
+        self.fail_over();
+    }
+
+    /// Has the next calls come from this worker, which has these prefixes, or has declared no filter if there are none.
+    pub(crate) fn be(&mut self, worker: &str, prefixes: &[&str]) -> &mut Self {
+        worker.clone_into(&mut self.worker);
+        self.filter = filtered(&[], prefixes).filter.filter(|_| !prefixes.is_empty());
+        self
+    }
+
+    pub(crate) fn stored(&self) -> Option<Stored> {
+        stored::decode(&self.table).unwrap().remove(self.name.as_str())
+    }
+
+    /// Does everything that needs no time.
+    pub(crate) fn settle(&mut self) {
+        loop {
+            for effect in self.core.poll(self.now, self.commit()) {
+                match effect {
+                    Effect::Answer(id, answer) => assert!(self.answers.insert(id, answer).is_none()),
+                    Effect::Read(new) => {
+                        let replaces =
+                            |old: &Read| old.generation == new.generation && old.purpose == Purpose::Scan;
+                        self.reads
+                            .retain(|old| !(new.purpose == Purpose::Scan && replaces(old)));
+                        self.reads.push_back(new);
+                        self.cost.reads += 1;
+                    }
+                    Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
+                    Effect::Narrowed { queues, .. } => self.given_up.push(queues),
+                    Effect::Checkpoint(checkpoint) => {
+                        assert!(self.uncommitted.replace(checkpoint.clone()).is_none());
+                        self.checkpoints.push(checkpoint);
+                    }
+                }
+            }
+            assert!(self.core.deadline() > self.now, "a poll does all that is due");
+            self.cost.cached_bytes_max = self.cost.cached_bytes_max.max(self.core.cached_bytes());
+            let mut reads = self.reads.iter().enumerate();
+            if let Some(checkpoint) = self.uncommitted.take_if(|_| self.commits) {
+                self.table.apply(&checkpoint.changes);
+                self.core.control(self.now, ConsumersControl::Committed).unwrap();
+            } else if let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) {
+                if let Found::Operations { operations, .. } = &found {
+                    self.cost.bytes += operations.iter().map(weight).sum::<usize>();
+                }
+                self.core.found(self.now, &self.reads.remove(at).unwrap(), found);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn read(&self, read: &Read) -> Option<Found> {
+        if read.from.0 < self.first {
+            return Some(Found::Gone {
+                first: OperationIndex(self.first),
+            });
+        }
+        let to = read.to.unwrap_or(self.commit());
+        let indexes: Box<dyn Iterator<Item = u64>> = match &read.selection {
+            Selection::Subject(subject) => {
+                let own = self.by_subject.get(&**subject).map_or(&[][..], Vec::as_slice);
+                Box::new(
+                    own[own.partition_point(|index| *index < read.from.0)..]
+                        .iter()
+                        .copied(),
+                )
+            }
+            Selection::Filter(_) => Box::new(read.from.0..),
+        };
+        let selected = indexes
+            .take_while(|index| *index <= to.0)
+            .map(|index| &self.log[usize::try_from(index).unwrap() - 1])
+            .filter(|operation| read.selection.matches(&operation.subject));
+        if let Purpose::Count(_) = read.purpose {
+            return Some(Found::Count(selected.count() as u64));
+        }
+        if let Purpose::CountDue(_, time) = read.purpose {
+            let through = OperationIndex(time.0 / 100).clamp(read.from - 1, to);
+            let count = selected.filter(|it| it.index <= through.0).count() as u64;
+            return Some(Found::Due { count, through });
+        }
+        let mut operations = Vec::new();
+        let mut bytes = 0;
+        let mut through = to;
+        for operation in selected {
+            operations.push(operation.clone());
+            bytes += weight(operation);
+            if bytes >= read.bytes_max {
+                through = OperationIndex(operation.index);
+                break;
+            }
+        }
+        (read.to.is_some() || !operations.is_empty()).then_some(Found::Operations { operations, through })
+    }
+
+    pub(crate) fn wait(&mut self, span: Duration) {
+        let end = self.now + span;
+        while self.core.deadline() <= end {
+            self.now = self.core.deadline();
+            self.settle();
+        }
+        self.now = end;
+    }
+
+    pub(crate) fn send(&mut self, request: Request) -> CallId {
+        let start = match (&request, raftlog_consumers::start_of(&request)) {
+            (Request::Redeliver(request), _) => Some(request.from_index),
+            (_, Some(At::First(_))) => Some(self.first),
+            (_, Some(At::TimeMicros(time))) => Some(time.div_ceil(100)),
+            _ => None,
+        };
+        let call = Call {
+            caller: self.caller.clone(),
+            request,
+            commit: self.commit(),
+            time: UnixMicros(self.now.0),
+            start: start.map(|index| Ok(OperationIndex(index))),
+        };
+        self.last_call += 1;
+        self.core.call(self.now, CallId(self.last_call), call);
+        self.settle();
+        CallId(self.last_call)
+    }
+
+    /// Lets time pass until the call is answered.
+    pub(crate) fn answer(&mut self, id: CallId) -> CallResult {
+        let end = self.now + 100 * SECOND;
+        while !self.answers.contains_key(&id) {
+            assert!(self.core.deadline() < end, "the call is never answered");
+            self.wait(self.core.deadline() - self.now);
+        }
+        self.answers.remove(&id).unwrap()
+    }
+
+    pub(crate) fn ask(&mut self, request: Request) -> CallResult {
+        let id = self.send(request);
+        self.answer(id)
+    }
+
+    pub(crate) fn declaring(&self, settings: ConsumerSettings) -> Request {
+        Request::Declare(self.declaration(settings))
+    }
+
+    /// A declaration that may change the filter.
+    pub(crate) fn updating(&self, settings: ConsumerSettings) -> Request {
+        Request::Declare(v1::DeclareConsumerRequest {
+            update: true,
+            ..self.declaration(settings)
+        })
+    }
+
+    fn declaration(&self, settings: ConsumerSettings) -> v1::DeclareConsumerRequest {
+        v1::DeclareConsumerRequest {
+            name: self.name.clone(),
+            settings: Some(settings),
+            update: false,
+            worker: self.worker.clone(),
+        }
+    }
+
+    pub(crate) fn declare(
+        &mut self,
+        settings: ConsumerSettings,
+    ) -> Result<v1::DeclareConsumerResponse, Refusal> {
+        let Response::Declare(response) = self.ask(self.declaring(settings))? else {
+            panic!()
+        };
+        Ok(response)
+    }
+
+    pub(crate) fn pulling(&self, leases: u32, max_operations: u32, wait_milliseconds: u64) -> Request {
+        Request::Pull(v1::PullRequest {
+            name: self.name.clone(),
+            leases,
+            max_operations,
+            wait_milliseconds: Some(wait_milliseconds),
+            worker: self.worker.clone(),
+            filter: self.filter.clone(),
+            delay_milliseconds: self.delay,
+            ..Default::default()
+        })
+    }
+
+    /// Pulls without waiting.
+    pub(crate) fn pull(&mut self, leases: u32, max_operations: u32) -> Vec<v1::Lease> {
+        leases_of(self.ask(self.pulling(leases, max_operations, 0)))
+    }
+
+    /// Pulls until it has this many leases, or a pull gets none.
+    pub(crate) fn pull_all(&mut self, count: usize, max_operations: u32) -> Vec<v1::Lease> {
+        let mut all = Vec::new();
+        while all.len() < count {
+            let leases = self.pull(
+                u32::try_from(count - all.len()).unwrap().min(1_024),
+                max_operations,
+            );
+            if leases.is_empty() {
+                break;
+            }
+            all.extend(leases);
+        }
+        all
+    }
+
+    /// Pulls one lease, and compares its text from [`shown`] with `expected`.
+    #[track_caller]
+    pub(crate) fn lease(&mut self, max_operations: u32, expected: &str) -> v1::Lease {
+        let mut leases = self.pull(1, max_operations);
+        assert_eq!(shown(&leases), expected);
+        leases.remove(0)
+    }
+
+    pub(crate) fn acknowledging(&self, acks: Vec<v1::Acknowledgement>) -> Request {
+        Request::Acknowledge(v1::AcknowledgeRequest {
+            name: self.name.clone(),
+            acks,
+        })
+    }
+
+    /// Returns whether all tokens work.
+    pub(crate) fn tell(&mut self, acks: Vec<v1::Acknowledgement>) -> bool {
+        let id = self.send(self.acknowledging(acks));
+        let Some(Ok(Response::Acknowledge(response))) = self.answers.remove(&id) else {
+            panic!()
+        };
+        response.lost.is_empty()
+    }
+
+    pub(crate) fn end(&mut self, lease: &v1::Lease, action: LeaseAction) -> bool {
+        self.tell(vec![ack(lease, action)])
+    }
+
+    pub(crate) fn end_all(&mut self, leases: &[v1::Lease], action: LeaseAction) {
+        assert!(self.tell(leases.iter().map(|lease| ack(lease, action)).collect()));
+    }
+
+    pub(crate) fn getting(&self) -> Request {
+        Request::Get(v1::GetConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    pub(crate) fn status(&mut self) -> v1::ConsumerStatus {
+        let Ok(Response::Get(response)) = self.ask(self.getting()) else {
+            panic!()
+        };
+        response.consumer.unwrap().status.unwrap()
+    }
+
+    pub(crate) fn causes(&mut self) -> v1::ConsumerCauses {
+        let Ok(Response::Get(response)) = self.ask(self.getting()) else {
+            panic!()
+        };
+        response.consumer.unwrap().causes.unwrap()
+    }
+
+    /// The position, and the number of pending operations.
+    pub(crate) fn progress(&mut self) -> (u64, u64) {
+        let status = self.status();
+        (status.position, status.pending.unwrap())
+    }
+
+    pub(crate) fn listing(&self) -> v1::ListQueuesRequest {
+        v1::ListQueuesRequest {
+            name: self.name.clone(),
+            ..Default::default()
+        }
+    }
+
+    pub(crate) fn list(&mut self, request: v1::ListQueuesRequest) -> v1::ListQueuesResponse {
+        let Ok(Response::Queues(response)) = self.ask(Request::Queues(request)) else {
+            panic!()
+        };
+        response
+    }
+
+    /// The open queues as `a:1 Parked 2`: subject, index, state and attempts.
+    pub(crate) fn queues(&mut self) -> String {
+        let queues = self.list(self.listing()).queues;
+        let show = |it: &v1::Queue| format!("{}:{} {:?} {}", it.subject, it.index, it.state(), it.attempts);
+        queues.iter().map(show).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Retries these subjects, or all if there are none.
+    pub(crate) fn retrying(&self, subjects: &[&str]) -> Request {
+        Request::Retry(v1::RetryQueuesRequest {
+            name: self.name.clone(),
+            subjects: subjects.iter().map(ToString::to_string).collect(),
+            all: subjects.is_empty(),
+            force: false,
+        })
+    }
+
+    pub(crate) fn dropping(&self, indexes: &[u64]) -> Request {
+        Request::Drop(v1::DropOperationsRequest {
+            name: self.name.clone(),
+            indexes: indexes.to_vec(),
+            force: false,
+        })
+    }
+
+    pub(crate) fn resetting(&self, at: At) -> Request {
+        Request::Reset(v1::ResetConsumerRequest {
+            name: self.name.clone(),
+            start: starting(at).start,
+        })
+    }
+
+    pub(crate) fn pausing(&self) -> Request {
+        Request::Pause(v1::PauseConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    pub(crate) fn resuming(&self) -> Request {
+        Request::Resume(v1::ResumeConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    pub(crate) fn redelivering(&self, subject: &str, from_index: u64) -> Request {
+        Request::Redeliver(v1::RedeliverRequest {
+            name: self.name.clone(),
+            subject: subject.into(),
+            from_index,
+        })
+    }
+
+    /// Reports the time of the log at which the operation with this index becomes due after a delay of this many hours.
+    pub(crate) fn make_due(&mut self, index: u64, hours: u64) {
+        self.control(ConsumersControl::LogTime(
+            UnixMicros(index * 100) + Duration::from_hours(hours),
+        ));
+    }
+
+    pub(crate) fn deleting(&self) -> Request {
+        Request::Delete(v1::DeleteConsumerRequest {
+            name: self.name.clone(),
+        })
+    }
+
+    /// The number of queues that a retry, a drop or a redelivery applies to.
+    pub(crate) fn affected(&mut self, request: Request) -> u32 {
+        match self.ask(request) {
+            Ok(Response::Retry(response)) => response.queues,
+            Ok(Response::Drop(response)) => response.queues,
+            Ok(Response::Redeliver(response)) => response.queues,
+            other => panic!("{other:?}"),
+        }
+    }
+}

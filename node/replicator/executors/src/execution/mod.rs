@@ -1,0 +1,532 @@
+//! Hands committed operations to the executor, in order and in runs of limited size. It reads the log, and
+//! never changes it.
+//!
+//! A **run** is the consecutive operations of one order. An operation is **outstanding** from then until the executor reports it as
+//! executed. `leadership` explains **marks**.
+
+mod attachment;
+mod copying;
+mod leadership;
+mod outputs;
+mod outstanding;
+mod submission_end;
+
+use std::ops::Range;
+
+use anyhow::bail;
+use raftlog_application::replicated_state::Parent;
+use raftlog_history::{Log, Purpose, Reader};
+use raftlog_planted::plant;
+use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_replicate_log::{Leading, Operation, OperationPosition};
+use raftlog_time::UnixMicros;
+
+use super::config::ExecutionConfig;
+use super::effect::{NeedsState, SnapshotState};
+use crate::effect::{Effects, Order, Run};
+use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
+use attachment::Attachment;
+use copying::Copying;
+use leadership::Leadership;
+use outputs::Fetching;
+use outstanding::Outstanding;
+use submission_end::SubmissionEnd;
+
+/// Everything that the core knows about the executor.
+#[derive(Debug)]
+pub struct Execution {
+    config: ExecutionConfig,
+    outstanding: Outstanding,
+    attachment: Attachment,
+    leadership: Leadership,
+    copying: Copying,
+    submission_end: SubmissionEnd,
+    /// The last operation in the state of a state machine, and its earliest deadline then.
+    deadline: Option<(OperationIndex, UnixMicros)>,
+    outputs: Fetching,
+    /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
+    /// above the commit index until the node has sent those operations.
+    executed_by_parent: OperationIndex,
+    /// The durable executed position does not pass this position, because changes of the parked set after it are not on disk.
+    held: Option<OperationPosition>,
+    /// The node's snapshots cover the operations up to here.
+    covered: OperationIndex,
+    /// See [`Execution::take_counted`].
+    counted: Option<Range<OperationIndex>>,
+}
+
+impl Execution {
+    /// Continues after the executed position and the mark that are on disk.
+    pub fn new(
+        config: ExecutionConfig,
+        executed: OperationPosition,
+        mark: Option<OperationPosition>,
+    ) -> Self {
+        Self {
+            outstanding: Outstanding::new(executed),
+            attachment: Attachment::new(config.executor),
+            // Without a mark, every replicator has executed these operations.
+            leadership: Leadership::new(mark.unwrap_or(executed)),
+            copying: Copying::default(),
+            submission_end: SubmissionEnd::default(),
+            deadline: None,
+            outputs: Fetching::default(),
+            executed_by_parent: OperationIndex(0),
+            held: None,
+            covered: OperationIndex(0),
+            counted: None,
+            config,
+        }
+    }
+
+    /// Asserts the invariants that are documented at the fields of its parts. It takes constant time.
+    pub fn assert_invariants(&self, commit: OperationIndex) {
+        self.outstanding.assert_invariants(commit);
+        self.leadership
+            .assert_invariants(self.config.execute_on, commit, &self.outstanding);
+        assert!(
+            self.outstanding.is_idle() || self.attachment.is_agreed(),
+            "an executor has operations only while its state agrees: {:?}",
+            self.attachment
+        );
+    }
+
+    /// Everything up to here is executed.
+    pub fn executed(&self) -> OperationPosition {
+        self.outstanding.executed()
+    }
+
+    /// The executed position for the next write. It stays behind `executed` while changes of the parked set are not on disk.
+    pub fn executed_to_record(&self) -> OperationPosition {
+        plant!(
+            self.config.planted,
+            ExecutedRecordedEarly,
+            return self.outstanding.given()
+        );
+        self.executed_unless_held()
+    }
+
+    fn executed_unless_held(&self) -> OperationPosition {
+        self.held
+            .filter(|held| held.index < self.executed().index)
+            .unwrap_or(self.executed())
+    }
+
+    pub(crate) fn held(&self) -> Option<OperationPosition> {
+        self.held
+    }
+
+    pub(crate) fn hold_at(&mut self, position: Option<OperationPosition>) {
+        self.held = position;
+    }
+
+    /// The executor may call its endpoint without any outstanding operation, until it is revoked.
+    pub(crate) fn retries_parked(&mut self) {
+        self.leadership.retries_parked();
+    }
+
+    /// Moves the executed position back to the mark, so that later operations are executed again. The executor must have no operations.
+    pub(crate) fn go_back_to_mark(&mut self) {
+        self.leadership.continue_after_mark(&mut self.outstanding);
+    }
+
+    /// The executed position that would survive a crash. An executor with its own state may have less than the
+    /// disk records.
+    pub fn durable_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        std::cmp::min_by_key(on_disk, self.executed_unless_held(), |position| position.index)
+    }
+
+    /// The last operation that no replicator will execute again, even after crashes and changes of the
+    /// leader.
+    pub fn final_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        let executed = self.durable_executed(on_disk);
+        self.mark()
+            .filter(|mark| mark.index < executed.index)
+            .unwrap_or(executed)
+    }
+
+    /// The last operation in the executor's own state, if execution can continue after it.
+    pub fn applied(&self) -> Option<OperationIndex> {
+        self.attachment.applied(self.executed().index)
+    }
+
+    /// Whether the executor is connected, with a state that belongs to this cluster.
+    pub fn is_checked(&self) -> bool {
+        self.attachment.is_checked()
+    }
+
+    /// Whether the log begins after the operations that the executor needs.
+    pub fn needs_state(&self) -> bool {
+        self.attachment.needs_state()
+    }
+
+    /// Whether only the leader's replicator executes.
+    pub fn is_on_leader(&self) -> bool {
+        self.config.is_on_leader()
+    }
+
+    /// The mark, if only the leader's replicator executes.
+    pub fn mark(&self) -> Option<OperationPosition> {
+        self.is_on_leader().then(|| self.leadership.mark())
+    }
+
+    /// The term in which the node leads and this replicator executes for all.
+    pub fn leader_term(&self) -> Option<Term> {
+        self.leadership.term()
+    }
+
+    /// Number of operations at the executor.
+    pub fn operations(&self) -> usize {
+        self.outstanding.operations()
+    }
+
+    /// The executor has no operations, and none are being read for it.
+    pub fn is_quiet(&self) -> bool {
+        self.outstanding.is_idle() && !self.outstanding.is_reading()
+    }
+
+    /// Whether the executor lags, and can catch up while the node's messages are held back.
+    ///
+    /// With marks it cannot: the messages about leadership and marks would be stuck behind operations that wait
+    /// for those very messages. The nodes' logs are the limit then. And an executor that is ahead needs the very
+    /// operations that would be held back.
+    pub fn can_catch_up(&self, commit: OperationIndex) -> bool {
+        !self.is_on_leader() && !self.attachment.is_ahead_of(commit) && self.executed().index < commit
+    }
+
+    fn may_execute(&self, commit: OperationIndex) -> bool {
+        let is_responsible =
+            !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
+        !self.outstanding.is_reading() && self.attachment.is_agreed() && is_responsible
+    }
+
+    /// Whether another run of the maximum size would exceed the executor's limits. The executor may still have room for a smaller run.
+    fn is_full(&self) -> bool {
+        let (count, bytes) = self.config.run_max();
+        self.outstanding.bytes() + bytes > self.config.executing_bytes_max
+            || self.outstanding.operations() + count > self.config.executing_operations_max
+    }
+
+    /// Hands out committed operations while the executor has room.
+    pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+        if self.config.executor == ExecutorKind::None {
+            return self.count_as_executed(log);
+        }
+        let last = log.commit();
+        plant!(self.config.planted, ExecutedUncommitted, let last = log.last());
+        let (count, bytes) = self.config.run_max();
+        while self.may_execute(log.commit()) {
+            let first = self.outstanding.given().index + 1;
+            // A state machine may acknowledge only whole submissions, so it always gets the rest of one.
+            let needs_rest =
+                self.config.executor.has_state() && self.outstanding.given_ends_submission() == Some(false);
+            if first > last || self.is_full() && !needs_rest {
+                return;
+            }
+            let last = last.min(first.saturating_add(count as u64));
+            let cached = log.cached(first, last, bytes);
+            match cached.or_else(|| log.read(Purpose::Execution, first, last, bytes)) {
+                Some(run) => self.hand_out(run, effects),
+                None => self.outstanding.begin_read(),
+            }
+        }
+    }
+
+    /// Does the work of the executor `none`: it moves the executed index to the commit index. No operation is read, so it takes constant time.
+    fn count_as_executed(&mut self, log: &Reader<'_>) {
+        let before = self.executed();
+        let commit = log.commit();
+        if before.index < commit && self.may_execute(commit) {
+            let position = log.known_position(commit, before);
+            self.outstanding
+                .continue_after(position.expect("there is always the commit position"));
+            let continued = self.counted.take().filter(|counted| counted.end == before.index);
+            self.counted = Some(continued.map_or(before.index, |counted| counted.start)..commit);
+        }
+    }
+
+    /// The operations that the executor `none` has counted as executed since the last call. Unlike in other ranges, `start` is excluded and
+    /// `end` is included: they are the executed index before and after. If a mark or a snapshot has moved that index in between, the range
+    /// has only the part after that.
+    pub fn take_counted(&mut self) -> Option<Range<OperationIndex>> {
+        self.counted.take()
+    }
+
+    /// Takes the next run from disk. If execution `is_paused`, the run is read again later.
+    pub fn run_read_back(
+        &mut self,
+        run: Vec<Operation>,
+        commit: OperationIndex,
+        is_paused: bool,
+        effects: &mut dyn Effects,
+    ) {
+        if self.outstanding.end_read() && !is_paused && self.may_execute(commit) {
+            self.hand_out(run, effects);
+        }
+    }
+
+    fn hand_out(&mut self, mut operations: Vec<Operation>, effects: &mut dyn Effects) {
+        let stops_at_end = self.copying == Copying::Draining || self.is_full();
+        let submission_end = if stops_at_end {
+            operations.iter().position(Operation::ends_submission)
+        } else {
+            None
+        };
+        if let Some(end) = submission_end {
+            // The later operations are handed out after the request for the copy, or when there is room.
+            operations.truncate(end + 1);
+        }
+        self.outstanding.hand_out(&operations);
+        let leader_term = self.leader_term();
+        effects.order(Order::Execute(Run {
+            operations,
+            leader_term,
+        }));
+        if submission_end.is_some() {
+            self.copying.drained(effects);
+        }
+    }
+
+    /// The executor reports that it has executed everything up to `through`.
+    pub fn done(&mut self, through: OperationIndex) {
+        self.outstanding.done(through);
+    }
+
+    /// The executor has connected and reported its state.
+    pub fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
+        self.outstanding.revoke();
+        self.attachment.attached(applied, cluster);
+        self.outputs.connection_changed();
+    }
+
+    /// A state machine reports its earliest deadline after an operation.
+    pub fn deadline_reported(&mut self, after: OperationIndex, wake_at: Option<UnixMicros>) {
+        self.deadline = wake_at.map(|wake_at| (after, wake_at));
+    }
+
+    /// The earliest deadline of the state machine. A deadline that it has reported for another index than the executed one does not count.
+    pub fn wake_at(&self) -> Option<UnixMicros> {
+        let (after, wake_at) = self.deadline?;
+        (after == self.executed().index).then_some(wake_at)
+    }
+
+    /// The executor gets nothing more until it connects again.
+    pub fn detach(&mut self) {
+        self.outstanding.revoke();
+        self.attachment.detached();
+        self.outputs.connection_changed();
+        self.copying.executor_gone();
+    }
+
+    /// Checks whether a newly reported state belongs to the cluster `ours`, or to its `parent`. Returns whether this call has accepted it.
+    pub fn check_state(
+        &mut self,
+        ours: ClusterId,
+        parent: Option<Parent>,
+        is_node_connected: bool,
+        effects: &mut dyn Effects,
+    ) -> bool {
+        self.attachment.check(ours, parent, is_node_connected, effects)
+    }
+
+    /// Continues after the executor's last applied operation, once its position is known.
+    pub fn adopt_when_known(
+        &mut self,
+        log: &mut Reader<'_>,
+        effects: &mut dyn Effects,
+    ) -> Result<(), NeedsState> {
+        self.attachment
+            .adopt_when_known(&self.config, &mut self.outstanding, log, effects)
+    }
+
+    /// Takes the result of a read for [`Purpose::Adoption`]. The log begins after `base` now.
+    pub fn adoption_read_back(
+        &mut self,
+        operations: &[Operation],
+        base: OperationIndex,
+        effects: &mut dyn Effects,
+    ) {
+        self.attachment
+            .read_back(operations, base, &self.config, &mut self.outstanding, effects);
+    }
+
+    /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol. If every replicator
+    /// executes, the report has no mark, and this call records its index as `executed_by_parent`.
+    pub fn check_leading(
+        &mut self,
+        leading: Leading,
+        has_started: bool,
+        commit: OperationIndex,
+    ) -> anyhow::Result<()> {
+        let mark = leading.execute_after;
+        if !self.is_on_leader() {
+            if leading.leads.is_some() {
+                bail!("it sent its leadership status to a replicator with --execute-on every-node");
+            }
+            self.executed_by_parent = mark;
+            return Ok(());
+        }
+        if !has_started {
+            bail!("it sent its leadership status before the start message");
+        }
+        if mark > commit {
+            bail!("it reported index {mark} as executed, but this replicator's commit index is {commit}");
+        }
+        Ok(())
+    }
+
+    /// Follows a checked report of the node, if only the leader's replicator executes.
+    pub fn leading(&mut self, leading: Leading, effects: &mut dyn Effects) {
+        if leading.leads.is_some() {
+            self.leadership.announce(self.covered);
+        }
+        self.leadership
+            .reported(leading, &self.config, &mut self.outstanding, effects);
+    }
+
+    /// Without its node, a replicator does not execute for all.
+    pub fn node_disconnected(&mut self, effects: &mut dyn Effects) {
+        self.submission_end.abandon();
+        self.outputs_wanted(None);
+        self.leadership.stop_leading(&mut self.outstanding, effects);
+    }
+
+    /// The executor has released all revoked operations.
+    pub fn released(&mut self) {
+        self.leadership.released();
+    }
+
+    /// Moves the executed position to the mark, and begins to execute if the node leads.
+    pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+        if self.is_on_leader() {
+            self.leadership
+                .follow_marks(&self.config, &mut self.outstanding, log, effects);
+        }
+    }
+
+    /// Takes the result of a read for [`Purpose::Mark`].
+    pub fn mark_read_back(&mut self, operations: &[Operation]) {
+        self.leadership.read_back(operations);
+    }
+
+    /// Takes the result of a read for [`Purpose::SubmissionEnd`].
+    pub fn submission_end_read_back(&mut self, operations: &[Operation]) {
+        self.submission_end.read_back(operations);
+    }
+
+    /// Operations in the node's snapshots are executed. If they are beyond the mark, they were executed
+    /// before there were marks, or the node does not have their mark yet. If that mark `may_park` some of them, they count only once
+    /// the node leads, and so has all marks.
+    pub fn covered_by_snapshots(&mut self, index: OperationIndex, may_park: bool) {
+        self.covered = self.covered.max(index);
+        if !may_park {
+            self.leadership.announce(index);
+        }
+    }
+
+    /// The operations that were executed before the cluster was restored count as executed as soon as they are committed, so that the
+    /// commit position and the executed position reach the disk together. A state machine skips none, because it needs them for its state.
+    pub fn skip_restored(&mut self, log: &Log) {
+        let index = self.executed_by_parent.min(log.commit().index);
+        if index > self.outstanding.given().index
+            && !self.config.executor.has_state()
+            && let Some(position) = log.position(index)
+        {
+            self.outstanding.continue_after(position);
+        }
+    }
+
+    /// The executor has the state of a snapshot within the log, which it lacked.
+    pub fn state_restored(&mut self, position: OperationPosition) {
+        self.outstanding.continue_after(position);
+    }
+
+    /// A snapshot has replaced the log.
+    pub fn log_restored(&mut self, position: OperationPosition) {
+        self.outstanding.continue_after(position);
+        self.leadership.restored(position);
+        self.held = self.held.map(|_| position);
+    }
+
+    /// The executor has begun to copy its state.
+    pub fn copy_begun(&mut self) {
+        self.copying.begun(self.outstanding.executed());
+    }
+
+    /// The copy of the executor's state is complete and has this size; `None` if it has failed.
+    pub fn copied(&mut self, bytes: Option<u64>) {
+        self.copying
+            .ended(bytes, self.outstanding.executed(), self.config.planted);
+    }
+
+    /// Returns a snapshot for the node, as soon as there are durably executed operations. `on_disk` is the
+    /// executed position on disk, and `kept` the index that the node's snapshots already cover.
+    ///
+    /// A snapshot pairs a state with the last operation in it. A replicator that has lost everything else can
+    /// continue directly after it, for these reasons:
+    ///
+    /// - Its position is at or below the executed position on disk, which is written after the operations
+    ///   themselves and only after the executor has executed them. So after a crash the replicator has never
+    ///   executed less than the snapshot contains, although the node may have dropped those operations.
+    /// - Position and state match. An executor without its own state has the same state everywhere. An executor
+    ///   with its own state copies it between two operations, and the snapshot has the position of the first of
+    ///   them, however long the copy takes and however many operations are executed meanwhile.
+    /// - If only the leader's replicator executes, the position is at or below the execution mark: the next
+    ///   leader's replicator continues there and needs all later operations.
+    /// - The position is the end of a submission, since the node's log has one entry for all of it. Without a state, an
+    ///   earlier position is as good. An executor with its own state gets the rest of the submission before it copies.
+    /// - The position includes the term and the running hash of its operation, and a node accepts the snapshot
+    ///   only if its own log has the same there.
+    pub fn snapshot(
+        &mut self,
+        on_disk: OperationPosition,
+        kept: OperationIndex,
+        log: &mut Reader<'_>,
+        effects: &mut dyn Effects,
+    ) -> Option<(OperationPosition, SnapshotState)> {
+        let executor = self.config.executor;
+        if !executor.has_state() {
+            let position = self.submission_end(self.final_executed(on_disk), log)?;
+            return (position.index > OperationIndex(0))
+                .then(|| (position, SnapshotState::Whole(executor.empty_state())));
+        }
+        let durable = self.durable_executed(on_disk).index;
+        let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
+        let copied = self.copying.take_or_drain(durable, kept, can_copy);
+        if self.copying == Copying::Draining && can_copy && self.is_drained(log) {
+            self.copying.drained(effects);
+        }
+        let (position, bytes) = copied?;
+        let state = SnapshotState::Copied {
+            header: executor.header(),
+            bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
+        };
+        Some((position, state))
+    }
+
+    /// Whether the operations that the executor was given are known to end with a whole submission.
+    fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
+        let given = self.outstanding.given();
+        match self.outstanding.given_ends_submission() {
+            Some(ends) => {
+                plant!(self.config.planted, HalfSubmissionInSnapshot, return true);
+                ends
+            }
+            None => self.submission_end(given, log) == Some(given),
+        }
+    }
+
+    /// See [`SubmissionEnd::at_or_before`].
+    fn submission_end(
+        &mut self,
+        position: OperationPosition,
+        log: &mut Reader<'_>,
+    ) -> Option<OperationPosition> {
+        plant!(
+            self.config.planted,
+            HalfSubmissionInSnapshot,
+            return Some(position)
+        );
+        self.submission_end.at_or_before(position, log)
+    }
+}

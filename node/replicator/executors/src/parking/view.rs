@@ -1,0 +1,285 @@
+//! The view of the parked set that clients, administrators and the status get.
+
+use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_proto::v1::ExecutionOutcome;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::Cause;
+use raftlog_time::UnixMicros;
+
+use super::Parking;
+use crate::scheduler::{ParkedEntry, ParkedState, ParkedStatus, Selection};
+
+/// A parked operation in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// The operation and its status.
+    pub entry: ParkedEntry,
+    /// Its time; 0 if it has none.
+    pub time: UnixMicros,
+    /// The leader's term at its last failure here; 0 if every replicator executes, or if that is unknown.
+    pub error_term: Term,
+}
+
+/// A part of the parked operations.
+#[derive(Debug)]
+pub struct ParkedPage {
+    /// In ascending order.
+    pub parked: Vec<Listed>,
+    /// The known outcomes of the operations that were selected by index.
+    pub outcomes: Vec<(OperationIndex, ExecutionOutcome)>,
+    /// See [`Parking::is_current`].
+    pub is_current: bool,
+}
+
+/// The parked operations in numbers. They follow the replicator's own executor like the outcomes in the same status, and the leader's
+/// set with the next save.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ParkedCounts {
+    /// All parked operations.
+    pub operations: u64,
+    /// Those that wait for an administrator.
+    pub given_up: u64,
+    /// The sum of their weights.
+    pub bytes: u64,
+    /// The lowest index; 0 if there is none.
+    pub first: OperationIndex,
+    /// Some operation is known to be parked, dropped or skipped.
+    pub has_fates: bool,
+}
+
+impl ParkedCounts {
+    /// Changes an operation of this weight in the set that these numbers are of. The cost does not grow with the set, unlike that of a
+    /// new count.
+    pub(super) fn show(
+        &mut self,
+        set: &mut ParkedSet,
+        index: OperationIndex,
+        after: Option<OperationState>,
+        weight: u64,
+    ) {
+        let before = set.state(index);
+        set.set(index, after);
+        let given_up = |state| u64::from(state == Some(OperationState::GivenUp));
+        let bytes =
+            |state: Option<OperationState>| weight * u64::from(state.is_some_and(OperationState::is_parked));
+        *self = Self {
+            given_up: (self.given_up + given_up(after)).saturating_sub(given_up(before)),
+            bytes: (self.bytes + bytes(after)).saturating_sub(bytes(before)),
+            ..Self::without_sums(set)
+        };
+    }
+
+    fn without_sums(set: &ParkedSet) -> Self {
+        let first = set.parked_from(OperationIndex(0)).next();
+        Self {
+            operations: set.parked_count() as u64,
+            given_up: 0,
+            bytes: 0,
+            first: first.map_or(OperationIndex(0), |(index, _)| index),
+            has_fates: !set.is_empty(),
+        }
+    }
+}
+
+/// Why a replicator does not park, or does not execute at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// The set cannot be replicated.
+    #[error(
+        "with --execute-on leader, operations are parked only from feature level 3 on: see 'raftctl feature-level'"
+    )]
+    FeatureLevel,
+    /// The copies cannot be written.
+    #[error("the replicator's disk is full: make room")]
+    DiskFull,
+    /// Its executor would let later operations overtake the parked operations. So it does not execute for all.
+    #[error(
+        "the cluster has parked operations, so this replicator executes nothing without --on-failure park: add the flag, with --executor http or exec"
+    )]
+    FlagMissing,
+}
+
+pub(super) fn operation_state(state: ParkedState) -> OperationState {
+    match state {
+        ParkedState::Waiting => OperationState::Waiting,
+        ParkedState::Retrying => OperationState::Retrying,
+        ParkedState::GivenUp => OperationState::GivenUp,
+    }
+}
+
+impl Parking {
+    /// The most recent set that this replicator knows, without drops and skips that are not durable.
+    fn latest(&self) -> &ParkedSet {
+        self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.shown)
+    }
+
+    /// Whether the executor has skipped the operation, and that is not durable yet.
+    pub fn is_undecided(&self, index: OperationIndex) -> bool {
+        self.epoch.as_ref().is_some_and(|epoch| {
+            !epoch.undecided.is_empty()
+                && epoch.set.state(index).is_some()
+                && epoch.shown.state(index).is_none()
+        })
+    }
+
+    /// Whether the node has said that it leads, which it does only after it has sent all that earlier leaders have committed.
+    fn node_leads(&self) -> bool {
+        self.node
+            .as_ref()
+            .is_some_and(|node| node.leading.leads.is_some())
+    }
+
+    /// Whether a list is complete and not outdated, provided that the node still leads.
+    pub fn is_current(&self) -> bool {
+        !self.config.is_on_leader() || self.node_leads() && (self.epoch.is_some() || self.is_settled_saved())
+    }
+
+    /// Whether the node's next message about the mark may correct the [cause](Self::cause) of an operation that the mark has passed.
+    pub fn may_be_outdated(&self, index: OperationIndex) -> bool {
+        self.config.is_on_leader()
+            && !self.node_leads()
+            && index <= self.through
+            && matches!(self.cause(index), Some(Cause::Parked | Cause::Unknown))
+    }
+
+    /// Whether the node has yet to send the committed set that covers an operation. While a replicator is refilled, a snapshot moves its
+    /// executed index before that set arrives.
+    pub fn awaits_set_for(&self, index: OperationIndex) -> bool {
+        let announced = self.node.as_ref().map(|node| node.leading.execute_after);
+        self.config.is_on_leader() && !self.node_leads() && announced < Some(index.max(self.through))
+    }
+
+    /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
+    pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
+        let is_known = match &self.epoch {
+            Some(epoch) => index > epoch.set.unknown_through() && !self.is_undecided(index),
+            None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
+        };
+        match self.latest().state(index) {
+            Some(state) => Some(state.into()),
+            None if !self.config.executor.can_give_up() => None,
+            None => (!is_known).then_some(Cause::Unknown),
+        }
+    }
+
+    /// Up to `limit` of the selected parked operations after an index, in ascending order.
+    pub fn parked(&self, selection: &Selection, after: OperationIndex, limit: usize) -> Vec<Listed> {
+        self.list(selection, after).take(limit).collect()
+    }
+
+    /// Like [`Parking::parked`], with what has become of the operations that are selected by index.
+    pub fn page(
+        &self,
+        selection: &Selection,
+        after: OperationIndex,
+        limit: usize,
+        executed: OperationIndex,
+    ) -> ParkedPage {
+        let indexes = match selection {
+            Selection::Indexes(indexes) if self.config.executor.can_give_up() => &indexes[..],
+            _ => &[],
+        };
+        let outcome = |&index: &OperationIndex| match self.cause(index) {
+            None => (index <= executed).then_some((index, ExecutionOutcome::Executed)),
+            Some(Cause::Unknown) => None,
+            Some(cause) => Some((index, cause.into())),
+        };
+        ParkedPage {
+            parked: self.parked(selection, after, limit),
+            outcomes: indexes.iter().filter_map(outcome).collect(),
+            is_current: self.is_current(),
+        }
+    }
+
+    /// The parked operations in numbers, and why no more can be parked.
+    pub fn status(&self) -> (ParkedCounts, Option<Obstacle>) {
+        (self.counts(), self.obstacle())
+    }
+
+    fn list<'a>(
+        &'a self,
+        selection: &'a Selection,
+        after: OperationIndex,
+    ) -> impl Iterator<Item = Listed> + 'a {
+        let mut indexes = match selection {
+            Selection::Indexes(indexes) => indexes.clone(),
+            _ => Vec::new(),
+        };
+        indexes.sort_unstable();
+        let is_selected = move |(index, _): &(OperationIndex, OperationState)| match selection {
+            Selection::Indexes(_) => indexes.binary_search(index).is_ok(),
+            Selection::Subject(subject) => self
+                .store
+                .details
+                .get(index)
+                .is_some_and(|it| it.subject == *subject),
+            Selection::All => true,
+        };
+        let parked = self.latest().parked_from(after.saturating_add(1));
+        parked
+            .filter(is_selected)
+            .map(|(index, state)| self.listed(index, state))
+    }
+
+    /// An operation without a copy has only its index and state.
+    pub(super) fn listed(&self, index: OperationIndex, state: OperationState) -> Listed {
+        let details = self.store.details.get(&index).cloned().unwrap_or_default();
+        let status = ParkedStatus {
+            state: match state {
+                OperationState::Waiting => ParkedState::Waiting,
+                OperationState::Retrying => ParkedState::Retrying,
+                OperationState::GivenUp | OperationState::Dropped | OperationState::Skipped => {
+                    ParkedState::GivenUp
+                }
+            },
+            attempts: details.failures.attempts,
+            error: details.failures.error,
+        };
+        let entry = ParkedEntry {
+            index,
+            subject: details.subject,
+            weight: details.weight,
+            status,
+        };
+        Listed {
+            entry,
+            time: details.time,
+            error_term: details.failures.term,
+        }
+    }
+
+    /// The parked operations in numbers.
+    pub fn counts(&self) -> ParkedCounts {
+        // The executed index may pass a skip before that is durable.
+        let has_own = self.epoch.as_ref().is_some_and(|epoch| !epoch.set.is_empty());
+        ParkedCounts {
+            has_fates: self.counts.has_fates || has_own,
+            ..self.counts
+        }
+    }
+
+    /// Changes whenever the parked set may have changed without a report of this replicator's executor.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(super) fn count(&mut self) {
+        let mut counts = ParkedCounts::without_sums(self.latest());
+        for (index, state) in self.latest().parked_from(OperationIndex(0)) {
+            counts.given_up += u64::from(state == OperationState::GivenUp);
+            counts.bytes += self.store.weight(index);
+        }
+        self.counts = counts;
+        self.revision += 1;
+    }
+
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        if !self.config.parks {
+            (self.latest().parked_count() > 0).then_some(Obstacle::FlagMissing)
+        } else if self.config.is_on_leader() && !self.is_replicated && self.epoch.is_some() {
+            Some(Obstacle::FeatureLevel)
+        } else {
+            self.store.is_full().then_some(Obstacle::DiskFull)
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! A single attempt, with its spans and metrics.
+
+use std::time::Duration;
+
+use raftlog_delivery::{AttemptOutcomes, Call, Caller, Endpoint, Failed, Fields, Headers};
+use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
+use raftlog_replicate_log::Operation;
+use raftlog_trace::TraceContext;
+use tokio::time::Instant;
+
+use super::CallMetrics;
+use crate::runtime::spans;
+
+/// A [`Call`] that owns its operations.
+pub(super) struct Attempt {
+    pub(super) node: NodeNumber,
+    pub(super) cluster: Option<ClusterId>,
+    pub(super) operations: Vec<Operation>,
+    /// 1 for the first attempt.
+    pub(super) number: u64,
+    pub(super) is_batch: bool,
+    pub(super) leader_term: Option<Term>,
+    pub(super) timeout: Duration,
+}
+
+impl Attempt {
+    pub(super) async fn make(&self, endpoint: &mut impl Endpoint, metrics: &CallMetrics) -> AttemptOutcomes {
+        let Some(cluster) = self.cluster else {
+            return AttemptOutcomes::Whole(Err(Failed::unsent("the replicator has not met its node yet")));
+        };
+        metrics.attempts.inc();
+        metrics.retries.inc_by(u64::from(self.number > 1));
+        let traced = if raftlog_trace::is_on() {
+            &self.operations[..]
+        } else {
+            &[]
+        };
+        let spans: Vec<_> = traced.iter().map(spans::execution).collect();
+        let trace = |at: usize| Some(spans.get(at)?.as_ref()?.context());
+        let operations = self.operations.iter().enumerate();
+        let operations: Vec<_> = operations
+            .map(|(at, operation)| delivered(cluster, operation, trace(at)))
+            .collect();
+        let call = Call {
+            caller: Caller::Executor {
+                node: self.node,
+                cluster: &cluster.to_string(),
+            },
+            operations: &operations,
+            is_batch: self.is_batch,
+            leader_term: self.leader_term.map(u64::from),
+            timeout: self.timeout,
+        };
+        let begin = Instant::now();
+        let answer = endpoint.attempt(&call).await;
+        metrics.seconds.observe(begin.elapsed().as_secs_f64());
+        metrics.failures.inc_by(u64::from(answer.has_failure()));
+        for (position, span) in spans.into_iter().enumerate() {
+            let Some(mut span) = span else { continue };
+            span.number("raftlog.attempt", self.number);
+            match answer.of(position) {
+                Some(Ok(_)) => span.succeed(),
+                Some(Err(failed)) => span.fail(&failed.why),
+                None => span.fail("the attempt ended before this operation"),
+            }
+        }
+        answer
+    }
+}
+
+fn delivered<'a>(
+    cluster: ClusterId,
+    operation: &'a Operation,
+    trace: Option<&'a TraceContext>,
+) -> raftlog_delivery::Operation<'a> {
+    let fields = operation.attributes.as_ref().map(|attributes| Fields {
+        subject: attributes.envelope.subject(),
+        time: raftlog_delivery::rfc3339(attributes.time.0),
+        submitter: attributes.submitter.as_str(),
+        headers: Headers(attributes.envelope.headers().collect()),
+    });
+    raftlog_delivery::Operation {
+        key: format!("{cluster}/{}", operation.index.0),
+        index: operation.index.0,
+        term: operation.term.0,
+        data: operation.data.clone(),
+        fields,
+        trace,
+    }
+}

@@ -1,0 +1,433 @@
+//! The runtime of the [scheduler](crate::scheduler), for executors that call an [`Endpoint`].
+
+mod attempt;
+mod dead_letters;
+mod link;
+mod metrics;
+mod reporter;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::registry::Registry;
+use raftlog_application::attributes::Attributes;
+use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, Endpoint};
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_replicate_log::{Operation, WhyRefused};
+use raftlog_time::Time;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+use super::config::CallingConfig;
+use super::held_runs::{Permit, Run};
+use super::link::Link;
+use super::query::{Query, refusal};
+use crate::effect::ExecutorEvent;
+use crate::scheduler::{
+    AttemptId, BatchLimit, Effect, Event, Failure, OnFailure, Refused, Report, Scheduler, Takeover,
+};
+use attempt::Attempt;
+
+use dead_letters::DeadLetters;
+pub use dead_letters::has_dead_letters;
+use link::ToDriver;
+pub(super) use link::{Calling, ToCalling};
+use metrics::CallMetrics;
+use reporter::Reporter;
+
+/// How long the current attempts may take when the process stops: an attempt that succeeds is not repeated
+/// after the restart.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+/// Bytes of operations that are read at a time beyond the window.
+const LOOKAHEAD_BYTES: usize = 1 << 20;
+
+/// Everything that the executor needs in addition to its endpoint and its link.
+pub(super) struct CallingSetup {
+    config: CallingConfig,
+    runs_max: usize,
+    /// Present where the policy is to skip operations, unless the files cannot be used.
+    dead_letters: Option<DeadLetters>,
+    /// To open the dead letters again after an error.
+    directory: PathBuf,
+    metrics: CallMetrics,
+}
+
+impl CallingSetup {
+    pub(super) fn new(
+        node: NodeNumber,
+        config: CallingConfig,
+        runs_max: usize,
+        directory: &Path,
+        registry: &mut Registry,
+    ) -> Self {
+        let skips = config.schedule.policy.on_failure == OnFailure::Skip;
+        let dead_letters = skips.then(|| DeadLetters::open(directory, config.dead_letters_bytes_max));
+        // The replicator starts nevertheless: it can serve its operations until a dead letter has to be recorded.
+        if let Some(Err(error)) = &dead_letters {
+            error!(
+                %error,
+                "Node {node}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
+                 dead letter has to be recorded",
+                directory.display()
+            );
+        }
+        let metrics = CallMetrics::default();
+        metrics.register(registry);
+        Self {
+            config,
+            runs_max,
+            dead_letters: dead_letters.and_then(Result::ok),
+            directory: directory.to_owned(),
+            metrics,
+        }
+    }
+}
+
+/// Starts the task.
+pub(super) fn start(endpoint: impl Endpoint, link: Link, setup: CallingSetup) -> Calling {
+    let (executor, calling) = CallingExecutor::new(endpoint, link, setup);
+    tokio::spawn(executor.run());
+    calling
+}
+
+pub(super) struct CallingExecutor<E> {
+    /// This endpoint makes no attempts. The others are made from it.
+    model: E,
+    /// The endpoints that make no attempt now. The last is the one that was used most recently.
+    idle: Vec<E>,
+    tasks: JoinSet<Finished<E>>,
+    /// Absent while this replicator does not execute.
+    epoch: Option<Epoch>,
+    link: Link,
+    driver: ToDriver,
+    reporter: Reporter,
+    setup: CallingSetup,
+    /// Time 0 of the scheduler.
+    started: Instant,
+}
+
+/// A period in which this replicator executes without interruption, as in [`Parking`](crate::Parking).
+struct Epoch {
+    scheduler: Scheduler,
+    leader_term: Option<Term>,
+    /// Ends the attempts. It is cancelled with the permit, or before.
+    abort: CancellationToken,
+    _permit: Permit,
+}
+
+/// The result of a task.
+enum Finished<E> {
+    /// An attempt that was aborted has no answer.
+    Attempt(AttemptId, E, Option<AttemptOutcomes>),
+    LookAhead(Vec<Operation>),
+}
+
+impl<E: Endpoint> CallingExecutor<E> {
+    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> (Self, Calling) {
+        let (calling, driver) = link::channels(setup.runs_max);
+        let executor = Self {
+            reporter: Reporter::new(
+                link.node,
+                endpoint.to_string(),
+                &setup.config.schedule,
+                link.status.clone(),
+                setup.metrics.clone(),
+            ),
+            model: endpoint,
+            idle: Vec::new(),
+            tasks: JoinSet::new(),
+            epoch: None,
+            link,
+            driver,
+            setup,
+            started: Instant::now(),
+        };
+        (executor, calling)
+    }
+
+    /// Executes until the process stops, and then releases all runs that are not executed.
+    pub(super) async fn run(mut self) {
+        let (_, no_queries) = mpsc::channel(1);
+        let queries = std::mem::replace(&mut self.link.queries, no_queries);
+        tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
+        self.execute_all().await;
+        self.end_epoch().await;
+        self.driver.ended.cancel();
+        // The driver may have sent more runs, and now takes them back.
+        while self.driver.runs.recv().await.is_some() {}
+    }
+
+    async fn execute_all(&mut self) {
+        let stop = self.link.host.stopping.clone();
+        let mut grace_ends = None;
+        loop {
+            if stop.is_cancelled() {
+                grace_ends.get_or_insert_with(|| Instant::now() + STOP_GRACE);
+                self.handle(Event::Stop);
+            }
+            let wake_at = self.carry_out().await;
+            if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
+                return;
+            }
+            let wake_at = [wake_at, grace_ends, self.reporter.due()]
+                .into_iter()
+                .flatten()
+                .min();
+            let abort = self.epoch.as_ref().map(|epoch| &epoch.abort);
+            tokio::select! {
+                biased;
+                Some(()) = async { abort?.cancelled().await; Some(()) } => {
+                    self.end_epoch().await;
+                    // Another leader's replicator is responsible for the operations now.
+                    self.reporter.clear();
+                }
+                Some(order) = self.driver.orders.recv() => self.take_order(order).await,
+                run = self.driver.runs.recv() => match run {
+                    Some(run) => self.take_run(run).await,
+                    None => return,
+                },
+                Some(finished) = self.tasks.join_next() => self.take_finished(finished),
+                () = stop.cancelled(), if grace_ends.is_none() => {}
+                Some(()) = async { sleep_until(wake_at?).await; Some(()) } => {}
+            }
+            // The more the scheduler knows, the fuller its batches and the fewer its reports.
+            while let Some(finished) = self.tasks.try_join_next() {
+                self.take_finished(finished);
+            }
+            while let Ok(run) = self.driver.runs.try_recv() {
+                self.take_run(run).await;
+            }
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::default() + self.started.elapsed()
+    }
+
+    fn handle(&mut self, event: Event) {
+        let now = self.now();
+        if let Some(epoch) = &mut self.epoch {
+            epoch.scheduler.handle(now, event);
+        }
+    }
+
+    async fn take_order(&mut self, order: ToCalling) {
+        match order {
+            ToCalling::TakeOver {
+                takeover,
+                leader_term,
+                permit,
+            } => self.begin_epoch(takeover, leader_term, permit).await,
+            ToCalling::Event(Event::Command(id, _)) if self.epoch.is_none() => {
+                let answers = vec![(id, Err(Refused::NotExecuting))];
+                let report = Report {
+                    answers,
+                    ..Report::default()
+                };
+                self.send(ExecutorEvent::Report(report)).await;
+            }
+            ToCalling::Event(event) => self.handle(event),
+        }
+    }
+
+    async fn take_run(&mut self, run: Run) {
+        // Orders that were sent before the run may have arrived after the last look.
+        while let Ok(order) = self.driver.orders.try_recv() {
+            self.take_order(order).await;
+        }
+        if run.revoked().is_cancelled() {
+            return;
+        }
+        match &mut self.epoch {
+            Some(epoch) => epoch.leader_term = run.leader_term,
+            None => {
+                self.begin_epoch(Takeover::default(), run.leader_term, run.permit)
+                    .await;
+            }
+        }
+        self.handle(Event::Committed(run.operations));
+    }
+
+    fn take_finished(&mut self, finished: Result<Finished<E>, JoinError>) {
+        match finished.expect("no task is aborted, and none panics") {
+            Finished::Attempt(id, endpoint, answer) => {
+                self.idle.push(endpoint);
+                if let Some(answer) = answer {
+                    let random = rand::random();
+                    self.handle(Event::Answered { id, answer, random });
+                }
+            }
+            Finished::LookAhead(operations) => self.handle(Event::LookedAhead(operations)),
+        }
+    }
+
+    async fn begin_epoch(&mut self, takeover: Takeover, leader_term: Option<Term>, permit: Permit) {
+        self.end_attempts().await;
+        let batch_limit = BatchLimit {
+            bytes: batch_bytes,
+            bytes_max: BATCH_BYTES_MAX,
+        };
+        self.epoch = Some(Epoch {
+            scheduler: Scheduler::new(self.setup.config.schedule, batch_limit, takeover),
+            leader_term,
+            abort: permit.revoked().child_token(),
+            _permit: permit,
+        });
+    }
+
+    /// Ends the epoch and its attempts. Returns it, so that the caller decides when its permit ends.
+    async fn end_attempts(&mut self) -> Option<Epoch> {
+        let epoch = self.epoch.take()?;
+        epoch.abort.cancel();
+        while let Some(finished) = self.tasks.join_next().await {
+            self.take_finished(finished);
+        }
+        Some(epoch)
+    }
+
+    /// Ends everything that runs, and then the permit.
+    async fn end_epoch(&mut self) {
+        let _epoch = self.end_attempts().await;
+        let endings = self
+            .idle
+            .drain(..)
+            .map(|mut endpoint| async move { endpoint.end().await });
+        endings.collect::<JoinSet<()>>().join_all().await;
+    }
+
+    async fn send(&mut self, message: ExecutorEvent) {
+        // Fails only where the driver has ended.
+        let _ = self.driver.reports.send(message).await;
+    }
+
+    /// Carries out effects until there are none, and reports the progress. Returns when the scheduler has more to do.
+    async fn carry_out(&mut self) -> Option<Instant> {
+        loop {
+            let now = self.now();
+            // The next leader decides whether operations are given up.
+            let epoch = self.epoch.as_mut().filter(|epoch| !epoch.abort.is_cancelled())?;
+            let effects = epoch.scheduler.effects(now);
+            let report = epoch.scheduler.report();
+            let wake_at = epoch.scheduler.wake_at(now);
+            // A load may ask for an operation that only this report parks.
+            let (loads, effects): (Vec<_>, Vec<_>) = effects
+                .into_iter()
+                .partition(|effect| matches!(effect, Effect::Load(_)));
+            let mut has_recorded = false;
+            for effect in effects {
+                has_recorded |= matches!(effect, Effect::Record { .. });
+                self.act(effect).await;
+            }
+            // The status changes first, so that anybody who sees the progress also sees that a failure is over.
+            self.reporter
+                .show(self.epoch.as_ref()?.scheduler.status(), report.as_ref());
+            if let Some(report) = report {
+                self.send(ExecutorEvent::Report(report)).await;
+            }
+            for load in loads {
+                self.act(load).await;
+            }
+            if !has_recorded {
+                // Without a dead letter, the scheduler has had no new event, so it has no further effects.
+                return wake_at.map(|time| self.started + (time - Time::default()));
+            }
+        }
+    }
+
+    async fn act(&mut self, effect: Effect) {
+        match effect {
+            Effect::Attempt {
+                id,
+                operations,
+                number,
+            } => self.begin_attempt(id, operations, number),
+            Effect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
+            Effect::LookAhead(from) => {
+                let source = Arc::clone(&self.link.host.source);
+                self.tasks.spawn(async move {
+                    let read = source.read(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
+                    Finished::LookAhead(read.and_then(Result::ok).unwrap_or_default())
+                });
+            }
+            Effect::Record { operation, failure } => {
+                let index = operation.index;
+                let result = self.record(operation, failure).await;
+                self.handle(Event::Recorded { index, result });
+            }
+            Effect::Notice(notice) => {
+                let leader_term = self.epoch.as_ref().and_then(|epoch| epoch.leader_term);
+                self.reporter.note(&notice, leader_term);
+            }
+        }
+    }
+
+    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<Operation>, number: u64) {
+        let epoch = self.epoch.as_ref().expect("only an epoch has effects");
+        let attempt = Attempt {
+            node: self.link.node,
+            cluster: *self.link.host.cluster.borrow(),
+            operations,
+            number,
+            is_batch: self.setup.config.schedule.batch.is_some(),
+            leader_term: epoch.leader_term,
+            timeout: self.setup.config.attempt_timeout,
+        };
+        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
+        let abort = epoch.abort.clone();
+        let metrics = self.setup.metrics.clone();
+        self.tasks.spawn(async move {
+            let answer = tokio::select! {
+                biased;
+                () = abort.cancelled() => None,
+                answer = attempt.make(&mut endpoint, &metrics) => Some(answer),
+            };
+            if answer.is_none() {
+                endpoint.end().await;
+            }
+            Finished::Attempt(id, endpoint, answer)
+        });
+    }
+
+    /// Records a dead letter.
+    async fn record(&mut self, operation: Operation, failure: Failure) -> anyhow::Result<()> {
+        let letters = self.setup.dead_letters.take();
+        let directory = self.setup.directory.clone();
+        let bytes_max = self.setup.config.dead_letters_bytes_max;
+        let recording = spawn_blocking(move || {
+            let mut letters = match letters {
+                Some(letters) => letters,
+                None => DeadLetters::open(&directory, bytes_max)?,
+            };
+            let deletes_oldest = letters.record(&operation, failure.attempts, &failure.failed.why)?;
+            Ok::<_, std::io::Error>((letters, deletes_oldest))
+        });
+        let recorded = recording.await?;
+        let (letters, deletes_oldest) = recorded?;
+        self.setup.dead_letters = Some(letters);
+        if deletes_oldest {
+            self.reporter.dead_letters_dropped();
+        }
+        Ok(())
+    }
+}
+
+fn batch_bytes(operation: &Operation) -> usize {
+    let field_bytes = operation.attributes.as_ref().map_or(0, Attributes::weight);
+    raftlog_delivery::batch_bytes(operation.data.len(), field_bytes)
+}
+
+/// Refuses all queries: endpoints and commands have no state to query.
+async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
+    while let Some(query) = queries.recv().await {
+        let why = format!(
+            "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
+        );
+        query.answer(Err(refusal(WhyRefused::Invalid, why)));
+    }
+}

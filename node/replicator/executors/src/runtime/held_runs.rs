@@ -1,0 +1,153 @@
+//! The runs that the executor holds. With `--execute-on leader` the driver revokes them when its node stops
+//! leading, leads in a new term, or disconnects: the executor begins no further operation of them, and gets no new
+//! run until it has released all revoked runs.
+
+use std::convert::Infallible;
+
+use raftlog_raft::ids::Term;
+use raftlog_replicate_log::Operation;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// Consecutive operations to be executed.
+#[derive(Debug)]
+pub(crate) struct Run {
+    /// Never empty.
+    pub(super) operations: Vec<Operation>,
+    /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
+    pub(super) leader_term: Option<Term>,
+    pub(super) permit: Permit,
+}
+
+/// The permission to execute. The executor drops it to release the run or the epoch that it came with, after it has reported the executed
+/// operations.
+///
+/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`Parking`](crate::Parking). It is not
+/// the epoch of consumers.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    revoked: CancellationToken,
+    _held: mpsc::Sender<Infallible>,
+}
+
+impl Permit {
+    pub(super) fn revoked(&self) -> &CancellationToken {
+        &self.revoked
+    }
+}
+
+impl Run {
+    /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
+    /// current operation where it can.
+    pub(super) fn revoked(&self) -> &CancellationToken {
+        self.permit.revoked()
+    }
+}
+
+/// The driver's record of the runs that the executor holds.
+#[derive(Debug)]
+pub(crate) struct HeldRuns {
+    revoked: CancellationToken,
+    /// Absent from [`HeldRuns::revoke`] until the executor has released all runs.
+    held: Option<mpsc::Sender<Infallible>>,
+    runs: mpsc::Receiver<Infallible>,
+}
+
+impl Default for HeldRuns {
+    fn default() -> Self {
+        let (held, runs) = mpsc::channel(1);
+        Self {
+            revoked: CancellationToken::new(),
+            held: Some(held),
+            runs,
+        }
+    }
+}
+
+impl HeldRuns {
+    /// Hands a run to the executor; `None` while it still holds revoked runs. The core orders no run in that time, so the caller treats
+    /// `None` as a fatal error.
+    pub(crate) fn hand_over(&self, run: crate::effect::Run) -> Option<Run> {
+        let crate::effect::Run {
+            operations,
+            leader_term,
+        } = run;
+        Some(Run {
+            operations,
+            leader_term,
+            permit: self.permit()?,
+        })
+    }
+
+    /// A permit that is revoked with the runs; `None` while the executor still holds revoked permits.
+    pub(crate) fn permit(&self) -> Option<Permit> {
+        Some(Permit {
+            revoked: self.revoked.clone(),
+            _held: self.held.clone()?,
+        })
+    }
+
+    /// Revokes all runs that the executor holds.
+    pub(crate) fn revoke(&mut self) {
+        self.held = None;
+        self.revoked.cancel();
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.held.is_none()
+    }
+
+    /// Waits until the executor has released all revoked runs.
+    pub(crate) async fn released(&mut self) {
+        // No message is ever sent: dropping the last run closes the channel.
+        let _ = self.runs.recv().await;
+        *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::OperationIndex;
+    use std::future::Future as _;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn run(index: u64) -> crate::effect::Run {
+        let operation = Operation {
+            index: OperationIndex(index),
+            term: Term(1),
+            running_hash: 0,
+            data: "op".into(),
+            attributes: None,
+            is_erased: false,
+        };
+        crate::effect::Run {
+            operations: vec![operation],
+            leader_term: Some(Term(7)),
+        }
+    }
+
+    #[test]
+    fn released_waits_until_every_revoked_run_is_dropped() {
+        let mut held = HeldRuns::default();
+        let first = held.hand_over(run(1)).unwrap();
+        let second = held.hand_over(run(2)).unwrap();
+        assert!(!first.revoked().is_cancelled());
+        held.revoke();
+        assert!(first.revoked().is_cancelled() && second.revoked().is_cancelled());
+        assert!(held.is_revoked() && held.hand_over(run(3)).is_none());
+        let mut cx = Context::from_waker(Waker::noop());
+        {
+            let mut released = pin!(held.released());
+            assert!(released.as_mut().poll(&mut cx).is_pending());
+            drop(first);
+            assert!(released.as_mut().poll(&mut cx).is_pending());
+            drop(second);
+            assert!(released.as_mut().poll(&mut cx).is_ready());
+        }
+        let third = held.hand_over(run(3)).unwrap();
+        assert!(!held.is_revoked() && !third.revoked().is_cancelled());
+    }
+}

@@ -1,0 +1,43 @@
+//! The connections that the task of every executor has to the rest of the process.
+
+use std::sync::Arc;
+
+use raftlog_history::FetchError;
+use raftlog_proto::v1::ExecutorStatus;
+use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::Operation;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::query::Query;
+
+/// Reads the replicator's log, apart from the operations that the core hands out.
+#[tonic::async_trait]
+pub trait Source: Send + Sync {
+    /// Committed operations from `from` on: as many as fit into `bytes_max`, and at least one if `from` is committed. `None` if the
+    /// process is stopping.
+    async fn read(
+        &self,
+        from: OperationIndex,
+        to: OperationIndex,
+        bytes_max: usize,
+    ) -> Option<Result<Vec<Operation>, FetchError>>;
+}
+
+/// The parts of the process that an executor needs.
+pub struct Host {
+    /// The log.
+    pub source: Arc<dyn Source>,
+    /// Set before the first operation arrives.
+    pub cluster: watch::Receiver<Option<ClusterId>>,
+    /// Cancelled when the process shuts down.
+    pub stopping: CancellationToken,
+}
+
+/// The task's side of an [`Executor`](super::Executor).
+pub(super) struct Link {
+    pub(super) node: NodeNumber,
+    pub(super) host: Host,
+    pub(super) queries: mpsc::Receiver<Query>,
+    pub(super) status: watch::Sender<ExecutorStatus>,
+}

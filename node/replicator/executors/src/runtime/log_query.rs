@@ -1,0 +1,178 @@
+//! Queries of the executors `log` and `none`, whose state is the list of the operations that they have executed:
+//!
+//! | query | result |
+//! | --- | --- |
+//! | `last` | the last executed operation, whose index comes with every answer; empty before the first |
+//! | an index in decimal digits | the operation with that index |
+//!
+//! An index after the last executed operation, or before the first operation held, is out of range.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_history::FetchError;
+use raftlog_proto::RESULT_BYTES_MAX;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Operation, QueryRefused, WhyRefused};
+use tokio::sync::mpsc;
+
+use super::link::Source;
+use super::query::refusal;
+use crate::runtime::query::Query;
+use crate::snapshot_header::ExecutorKind;
+
+/// Answers queries, one after the other, until the channel closes. A delayed execution does not delay them.
+pub(super) async fn run(kind: ExecutorKind, source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
+    while let Some(query) = queries.recv().await {
+        let result = match requested_index(kind, &query.text, query.executed.index) {
+            Err(refused) => Err(refused),
+            Ok(OperationIndex(0)) => Ok(Bytes::new()),
+            Ok(index) => match source.read(index, index, 1).await {
+                Some(fetched) => operation(index, fetched),
+                // The process is stopping.
+                None => return,
+            },
+        };
+        query.answer(result);
+    }
+}
+
+/// The index of the requested operation; 0 for `last` before the first execution.
+fn requested_index(
+    kind: ExecutorKind,
+    text: &[u8],
+    executed: OperationIndex,
+) -> Result<OperationIndex, QueryRefused> {
+    if text == b"last" {
+        return Ok(executed);
+    }
+    let digits = std::str::from_utf8(text)
+        .ok()
+        .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+    match digits.and_then(|digits| digits.parse().ok()) {
+        None | Some(0) => Err(refusal(
+            WhyRefused::Invalid,
+            format!("unknown query: the executor {kind} answers 'last' and operation indexes from 1 on"),
+        )),
+        Some(index) if index > executed.0 => Err(refusal(
+            WhyRefused::OutOfRange,
+            format!(
+                "operation {index} is not executed yet: the last executed operation has index {executed}"
+            ),
+        )),
+        Some(index) => Ok(OperationIndex(index)),
+    }
+}
+
+/// The operation at `index` from the log's response.
+fn operation(
+    index: OperationIndex,
+    fetched: Result<Vec<Operation>, FetchError>,
+) -> Result<Bytes, QueryRefused> {
+    let operations = match fetched {
+        Ok(operations) => operations,
+        Err(FetchError::Busy(busy)) => return Err(refusal(WhyRefused::Busy, busy.to_string())),
+        Err(FetchError::Damaged(damaged)) => return Err(refusal(WhyRefused::Busy, damaged.to_string())),
+        Err(FetchError::Compacted { first }) => {
+            return Err(refusal(
+                WhyRefused::OutOfRange,
+                format!("operation {index} is no longer held: the first operation held has index {first}"),
+            ));
+        }
+    };
+    let found = operations
+        .into_iter()
+        .next()
+        .filter(|found| found.index == index)
+        .expect("a committed operation is either held or compacted");
+    match found.data.len() {
+        0..=RESULT_BYTES_MAX => Ok(found.data),
+        bytes => Err(refusal(
+            WhyRefused::TooLong,
+            format!(
+                "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
+            ),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_history::Busy;
+    use raftlog_raft::ids::Term;
+
+    use super::*;
+
+    #[test]
+    fn a_query_is_last_or_an_executed_index() {
+        for (text, executed, expected) in [
+            (&b"last"[..], 7, Ok(7)),
+            (b"last", 0, Ok(0)),
+            (b"7", 7, Ok(7)),
+            (b"007", 7, Ok(7)),
+            (b"8", 7, Err("out of range")),
+            (b"1", 0, Err("out of range")),
+            (b"18446744073709551615", 7, Err("out of range")),
+            (b"18446744073709551616", 7, Err("invalid")),
+            (b"0", 7, Err("invalid")),
+            (b"", 7, Err("invalid")),
+            (b"LAST", 7, Err("invalid")),
+            (b"last\n", 7, Err("invalid")),
+            (b"+7", 7, Err("invalid")),
+            (b"-7", 7, Err("invalid")),
+            (b" 7", 7, Err("invalid")),
+            (b"\xff", 7, Err("invalid")),
+        ] {
+            let found = requested_index(ExecutorKind::Log, text, OperationIndex(executed));
+            let found = found.map_err(|refused| match refused {
+                QueryRefused {
+                    why: WhyRefused::Invalid,
+                    message: why,
+                } => {
+                    assert!(why.contains("'last'") && why.contains("indexes"), "{why}");
+                    "invalid"
+                }
+                QueryRefused {
+                    why: WhyRefused::OutOfRange,
+                    ..
+                } => "out of range",
+                other => panic!("{other:?}"),
+            });
+            assert_eq!(found.map(u64::from), expected, "{text:?} {executed}");
+        }
+    }
+
+    #[test]
+    fn responses_of_the_log_become_results() {
+        let held = |bytes: usize| {
+            let operation = Operation {
+                index: OperationIndex(3),
+                term: Term(1),
+                running_hash: 0,
+                data: vec![b'x'; bytes].into(),
+                attributes: None,
+                is_erased: false,
+            };
+            Ok(vec![operation])
+        };
+        assert_eq!(
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX)).map(|data| data.len()),
+            Ok(RESULT_BYTES_MAX)
+        );
+        assert!(matches!(
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX + 1)),
+            Err(QueryRefused { why: WhyRefused::TooLong, message: why }) if why.contains("65537")
+        ));
+        assert!(matches!(
+            operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
+            Err(QueryRefused { why: WhyRefused::OutOfRange, message: why }) if why.contains("index 5")
+        ));
+        assert!(matches!(
+            operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
+            Err(QueryRefused {
+                why: WhyRefused::Busy,
+                ..
+            })
+        ));
+    }
+}

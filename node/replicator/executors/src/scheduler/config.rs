@@ -1,0 +1,101 @@
+//! Settings of the scheduler.
+
+use raftlog_planted::Planted;
+use raftlog_replicate_log::Operation;
+
+use super::parking::PARKED_MAX;
+use super::policy::{OnFailure, Policy};
+
+/// Settings of a [`Scheduler`](super::Scheduler).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Config {
+    /// Retries, and when they end.
+    pub policy: Policy,
+    /// Attempts at a time; at least 1.
+    pub parallel: usize,
+    /// Operations in an attempt; absent without batches.
+    pub batch: Option<usize>,
+    /// Failed attempts after which an operation is parked, if other subjects succeed.
+    pub park_after: u64,
+    /// Limit for the number of parked operations.
+    pub parked_max: usize,
+    /// Limit for the [weight](Operation::weight) of parked operations.
+    pub parked_bytes_max: usize,
+    /// Execution runs at most this many operations ahead of the executed index.
+    pub window: usize,
+    /// Execution runs at most this [weight](Operation::weight) ahead of the executed index, but at least one operation.
+    pub window_bytes: usize,
+    /// Bugs that tests of the simulator plant.
+    pub planted: Planted,
+}
+
+impl Config {
+    /// The defaults: one operation at a time.
+    pub fn new(policy: Policy) -> Self {
+        Self {
+            policy,
+            parallel: 1,
+            batch: None,
+            park_after: 5,
+            parked_max: PARKED_MAX,
+            parked_bytes_max: 256 << 20,
+            window: 1 << 16,
+            window_bytes: 64 << 20,
+            planted: Planted::default(),
+        }
+    }
+
+    /// Whether operations are executed one at a time, in log order.
+    pub fn is_serial(&self) -> bool {
+        self.parallel == 1 && self.batch.is_none() && !self.parks()
+    }
+
+    /// Whether failing operations are parked.
+    pub fn parks(&self) -> bool {
+        self.policy.on_failure == OnFailure::Park
+    }
+}
+
+/// The size limit of a batch, which depends on its encoding.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchLimit {
+    /// An upper bound for the size of an operation in a batch.
+    pub bytes: fn(&Operation) -> usize,
+    /// Limit for their sum, in a batch of several operations.
+    pub bytes_max: usize,
+}
+
+/// Counts the operations of a batch.
+#[derive(Debug)]
+pub(super) struct BatchCapacity {
+    limit: BatchLimit,
+    operations_max: usize,
+    operations: usize,
+    bytes: usize,
+}
+
+impl BatchCapacity {
+    pub(super) fn new(operations_max: usize, limit: BatchLimit) -> Self {
+        Self {
+            limit,
+            operations_max,
+            operations: 0,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.operations >= self.operations_max
+    }
+
+    /// Counts the operation, if it fits. The first always does.
+    pub(super) fn take(&mut self, operation: &Operation) -> bool {
+        let bytes = self.bytes.saturating_add((self.limit.bytes)(operation));
+        let fits = self.operations == 0 || !self.is_full() && bytes <= self.limit.bytes_max;
+        if fits {
+            self.operations += 1;
+            self.bytes = bytes;
+        }
+        fits
+    }
+}

@@ -1,0 +1,100 @@
+//! Searches beyond the window for an operation of another subject, when all subjects in the window fail. Without its success, they could not
+//! be told from an outage, and would never be parked.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raftlog_planted::{Planted, plant};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::Operation;
+use raftlog_time::Time;
+
+use super::backlog::Backlog;
+use super::inherited::Inherited;
+
+/// The most operations that are taken from beyond the window.
+const TAKEN_MAX: usize = 64;
+/// The wait at the end of the log.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Lookahead {
+    /// Every operation from the end of the window up to here is taken or done, or its subject is in the backlog.
+    searched: OperationIndex,
+    /// [`Backlog::ended_queues`] during that search. It starts over when a subject leaves the backlog, since it has passed over that subject's
+    /// operations.
+    ended_queues: u64,
+    is_reading: bool,
+    not_before: Time,
+    /// Operations beyond the window that were added to the backlog.
+    taken: BTreeSet<OperationIndex>,
+}
+
+impl Lookahead {
+    /// When the next read can begin.
+    pub(super) fn due(&self) -> Option<Time> {
+        (!self.is_reading && self.taken.len() < TAKEN_MAX).then_some(self.not_before)
+    }
+
+    /// Returns the first operation to be read.
+    pub(super) fn begin(
+        &mut self,
+        end: OperationIndex,
+        backlog: &Backlog,
+        planted: Planted,
+    ) -> OperationIndex {
+        self.is_reading = true;
+        self.next(end, backlog, planted)
+    }
+
+    fn next(&mut self, end: OperationIndex, backlog: &Backlog, planted: Planted) -> OperationIndex {
+        let has_queue_ended = self.ended_queues != backlog.ended_queues();
+        self.ended_queues = backlog.ended_queues();
+        plant!(planted, LookaheadOutOfOrder, let has_queue_ended = false);
+        if has_queue_ended {
+            self.searched = end;
+        }
+        self.searched = self.searched.max(end);
+        self.searched + 1
+    }
+
+    /// Returns the first of the operations whose subject has no earlier operation in the backlog, and that is not done or taken already.
+    pub(super) fn search(
+        &mut self,
+        now: Time,
+        end: OperationIndex,
+        operations: Vec<Operation>,
+        backlog: &Backlog,
+        inherited: &Inherited,
+        planted: Planted,
+    ) -> Option<Operation> {
+        self.is_reading = false;
+        let Some(first) = operations.first() else {
+            self.not_before = now + PAUSE;
+            return None;
+        };
+        if first.index != self.next(end, backlog, planted) {
+            return None;
+        }
+        let found = operations.into_iter().find(|operation| {
+            self.searched = operation.index;
+            !operation.is_erased
+                && !backlog.has_subject(operation.subject())
+                && !self.taken.contains(&operation.index)
+                && !inherited.covers(operation)
+        })?;
+        self.taken.insert(found.index);
+        Some(found)
+    }
+
+    /// The window has reached this operation. Returns whether it was taken before.
+    pub(super) fn reached(&mut self, index: OperationIndex) -> bool {
+        while let Some(&first) = self.taken.first().filter(|first| **first <= index) {
+            self.taken.pop_first();
+            if first == index {
+                return true;
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,60 @@
+//! The committed log: all that the reader and the index of subjects need of the replicator.
+
+mod error;
+
+use std::fmt::Debug;
+
+use raftlog_application::replicated_state::Parent;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::{Operation, OperationPosition};
+use tokio::sync::watch;
+
+pub use error::ReadError;
+
+/// The committed operations.
+#[tonic::async_trait]
+pub trait CommittedLog: Debug + Send + Sync {
+    /// Consecutive operations from `first` up to `last`: at most as many as fit into `bytes_max`, and at least one if `first` is committed.
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Operation>, ReadError>;
+
+    /// One operation, if it is committed. Any number of callers may ask at once.
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError>;
+
+    /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
+    fn commit(&self) -> watch::Receiver<OperationIndex>;
+
+    /// The last committed `$erase` operation, or 0, and its changes. It is never behind the commit index or a fetch. Operations that were
+    /// fetched before it has changed may have erased data.
+    fn last_erasure(&self) -> watch::Receiver<OperationIndex>;
+
+    /// The last operation that was dropped, and its changes.
+    fn dropped(&self) -> watch::Receiver<OperationPosition>;
+
+    /// The cluster, once it is known, and its changes.
+    fn cluster(&self) -> watch::Receiver<Option<ClusterId>>;
+
+    /// The lowest operation with a subject that a node has sent to this process, and its changes.
+    fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>>;
+
+    /// No operation before this has attributes, such as a subject. It is at most one above the commit index.
+    fn first_with_attributes(&self) -> OperationIndex;
+
+    /// Where the log comes from.
+    fn origin(&self) -> Origin;
+}
+
+/// The origin of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Origin {
+    /// The cluster, once it is known.
+    pub cluster: Option<ClusterId>,
+    /// The cluster from which it was recovered.
+    pub parent: Option<Parent>,
+    /// The node has reported the parent, or that there is none.
+    pub is_known: bool,
+}

@@ -1,0 +1,186 @@
+//! The effects that the log asks its caller to carry out, and the reasons why a read can fail.
+
+use std::fmt;
+use std::time::Duration;
+
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::Operation;
+use raftlog_storage::{FileName, Op, OpId, Ticket};
+use thiserror::Error;
+
+use crate::log::chunks::DamagedChunk;
+use crate::log::compression::Compression;
+use crate::log::erasure::search::Search;
+use crate::log::request::Purpose;
+
+/// An action for the caller of the log.
+#[derive(Debug)]
+pub enum LogEffect {
+    /// Execute this operation on the disk, after the earlier ones.
+    Disk(OpId, Op),
+    /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). At most two are pending at a time.
+    Compress(Compression),
+    /// Carry this out, and pass the result to [`Log::searched`](crate::Log::searched). Only one is pending at a time.
+    Search(Search),
+    /// Call [`Log::woken`](crate::Log::woken) after this delay. Only one delay is pending at a time.
+    WakeIn(Duration),
+    /// The commit index has moved.
+    Committed {
+        /// The last committed operation.
+        commit: OperationIndex,
+        /// The last operation in the log.
+        total: OperationIndex,
+    },
+    /// Print this line.
+    Notice(LogNotice),
+}
+
+/// A result of the disk that the caller of the log has to act on.
+#[derive(Debug)]
+pub enum LogEvent {
+    /// Pass this to [`Log::persisted`](crate::Log::persisted).
+    Persisted(Ticket),
+    /// The answer to a read. It is empty if the first operation was dropped meanwhile.
+    Read(Purpose, Vec<Operation>),
+    /// The read for this [`Purpose::Fetch`] needs a damaged chunk.
+    FetchFailed(u64, DamagedChunk),
+    /// Pass this to [`Log::disk_full_changed`](crate::Log::disk_full_changed).
+    Full(bool),
+}
+
+/// Takes effects in the order in which they arise, among those of the caller.
+pub trait Effects {
+    /// Adds an effect.
+    fn push(&mut self, effect: LogEffect);
+}
+
+impl<E: From<LogEffect>> Effects for Vec<E> {
+    fn push(&mut self, effect: LogEffect) {
+        Vec::push(self, effect.into());
+    }
+}
+
+/// Why a request for operations failed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum FetchError {
+    /// The operations are in a damaged chunk.
+    #[error(transparent)]
+    Damaged(DamagedChunk),
+    /// Too many requests are pending.
+    #[error(transparent)]
+    Busy(Busy),
+    /// The log was compacted beyond the requested index.
+    #[error("earlier operations are only in snapshots: the log begins with {first}")]
+    Compacted {
+        /// The first index in the log, or the next if the log is empty.
+        first: OperationIndex,
+    },
+}
+
+/// A request was refused because this many are pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("too many requests: {0} are pending; try again later")]
+pub struct Busy(pub usize);
+
+/// Events of the log that are printed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogNotice {
+    /// The end of the log was truncated, because the node's log differs there.
+    Cut {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The first truncated operation. None of them was committed.
+        from: OperationIndex,
+    },
+    /// A snapshot has replaced the log.
+    Restored {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The last operation in the snapshot.
+        index: OperationIndex,
+    },
+    /// The log was compacted.
+    Compacted {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The first operation in the log, or the next if the log is empty.
+        first: OperationIndex,
+    },
+    /// A pass has removed erased data from the files.
+    Erased {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// It has carried out the erasures up to this index.
+        through: OperationIndex,
+    },
+    /// A chunk has data that an earlier pass had removed.
+    ErasesAgain {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The file of the chunk.
+        file: FileName,
+    },
+    /// A chunk was found to be damaged.
+    Damaged {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The chunk and its problem.
+        damaged: DamagedChunk,
+    },
+    /// The replicator keeps all operations only because it has promised that.
+    PromiseHolds {
+        /// The replicator's node.
+        node: NodeNumber,
+    },
+    /// The disk is full, or has room again.
+    DiskFull {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// Whether the disk is full.
+        full: bool,
+    },
+}
+
+impl fmt::Display for LogNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cut { node, from } => {
+                write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
+            }
+            Self::Restored { node, index } => {
+                write!(
+                    f,
+                    "Node {node} restored its replicator from a snapshot at index {index}"
+                )
+            }
+            Self::Compacted { node, first } => write!(
+                f,
+                "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
+            ),
+            Self::Erased { node, through } => write!(
+                f,
+                "Node {node}: its replicator has carried out the erasures up to index {through}"
+            ),
+            Self::ErasesAgain { node, file } => write!(
+                f,
+                "Node {node}: the replicator's file {file} has erased data, which it erases again"
+            ),
+            Self::Damaged { node, damaged } => write!(f, "Node {node}: {damaged}"),
+            Self::PromiseHolds { node } => write!(
+                f,
+                "Node {node}: its replicator keeps every operation despite its flags, because the node has --retain-all and no other \
+                 copy; it compresses no more, and has no reserve for a full disk: give the replicator --retain-all, or give both \
+                 --retain-all=false to drop old operations"
+            ),
+            Self::DiskFull { node, full: true } => {
+                write!(
+                    f,
+                    "Node {node}: the replicator's disk is full, its log stays in memory up to a limit: make room"
+                )
+            }
+            Self::DiskFull { node, full: false } => {
+                write!(f, "Node {node}: the replicator's disk has room again")
+            }
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Finds files that have changed without the replicator: by rot, or because an administrator has deleted them or put them back.
+//!
+//! | check | reads | finds |
+//! | --- | --- | --- |
+//! | probe | the heads of a few chunks at each tick | a missing, foreign or outdated file, soon |
+//! | scrub | all chunks, at the rate of [`Op::Scan`] | any changed byte |
+//! | recheck | one damaged chunk at each tick | a file that was put back |
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_chunk::{HEAD_BYTES_MAX, Head};
+use raftlog_replicate_log::{ChunkRange, OperationPosition};
+use raftlog_storage::{DiskError, Op, Outcome};
+use raftlog_time::UnixMicros;
+
+use super::damaged::{Problem, check_head, check_whole, file_of};
+use super::row::{StoredChunk, chunks_among};
+use super::verification::Verification;
+use super::{Chunks, Task, data_of};
+use crate::log::durable_state::Sealed;
+
+/// This many chunks are probed at a time, in turn.
+const PROBES: usize = 16;
+
+/// A check that waits for the disk. There is at most one of each kind, except for probes: a tick and a listing each start up to [`PROBES`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ChunkCheck {
+    /// Scrubs and rechecks begin with a listing, because a file that was put back may have another length.
+    Listing,
+    Probe(ChunkRange),
+    Scrub(StoredChunk),
+    /// Reads the head of the next chunk, which says where this damaged one has to end.
+    BeforeRecheck(ChunkRange),
+    Recheck(ChunkRange, Option<OperationPosition>),
+}
+
+impl ChunkCheck {
+    fn is_probe(&self) -> bool {
+        matches!(self, Self::Probe(_))
+    }
+
+    /// The chunk whose file it judges.
+    pub(super) fn chunk(self) -> Option<ChunkRange> {
+        match self {
+            Self::Probe(chunk) | Self::Recheck(chunk, _) => Some(chunk),
+            Self::Scrub(chunk) => Some(chunk.range),
+            Self::Listing | Self::BeforeRecheck(_) => None,
+        }
+    }
+}
+
+impl Chunks {
+    /// Begins the checks that are due.
+    pub(in crate::log) fn tick(&mut self, now: UnixMicros, scrub_interval: Duration) {
+        self.scrubs.tick(now, scrub_interval);
+        self.probe();
+        if self.scrubs.is_due() || !self.damaged.is_empty() {
+            self.list();
+        }
+    }
+
+    pub(in crate::log) fn request_scrub(&mut self) {
+        self.scrubs.request();
+        self.list();
+    }
+
+    /// Checks that the bytes begin with the head of this chunk's current file.
+    pub(in crate::log) fn current_head(&self, chunk: ChunkRange, bytes: &[u8]) -> Result<Head, Problem> {
+        let head = Head::decode(bytes)?;
+        check_head(&head, self.owner, chunk)?;
+        self.manifest.check(&head)?;
+        Ok(head)
+    }
+
+    /// Reads a whole chunk at a limited rate.
+    pub(in crate::log) fn scan(&self, chunk: ChunkRange) -> Op {
+        Op::Scan {
+            file: file_of(chunk),
+            offset: 0,
+            length: self.length_of(chunk),
+        }
+    }
+
+    pub(super) fn check_done(&mut self, check: ChunkCheck, result: Result<Outcome, DiskError>) {
+        match check {
+            ChunkCheck::Listing => self.listed(result),
+            ChunkCheck::Probe(chunk) => {
+                match data_of(result).and_then(|bytes| self.current_head(chunk, &bytes)) {
+                    Ok(_) | Err(Problem::Unreadable(_)) => {}
+                    Err(problem) => self.checked(chunk, Err(problem)),
+                }
+            }
+            ChunkCheck::Scrub(chunk) => {
+                let head = self.verification.check(self.owner, chunk, data_of(result));
+                self.checked(chunk.range, head.and_then(|head| self.manifest.check(&head)));
+                self.continue_scrub();
+            }
+            ChunkCheck::BeforeRecheck(chunk) => {
+                let next = data_of(result).ok().and_then(|bytes| Head::decode(&bytes).ok());
+                let recheck = ChunkCheck::Recheck(chunk, next.map(|next| next.before));
+                self.start(Task::Check(recheck), self.scan(chunk));
+            }
+            ChunkCheck::Recheck(chunk, end) => {
+                let verdict = self.judge_whole(chunk, end, data_of(result));
+                let is_sound = verdict.is_ok();
+                self.checked(chunk, verdict);
+                // Files are often put back together.
+                if is_sound {
+                    self.recheck_next();
+                }
+            }
+        }
+    }
+
+    fn judge_whole(
+        &self,
+        chunk: ChunkRange,
+        end: Option<OperationPosition>,
+        bytes: Result<Bytes, Problem>,
+    ) -> Result<(), Problem> {
+        let head = check_whole(&bytes?, self.owner, chunk)?;
+        let is_other_history = match end {
+            Some(end) => end != head.last,
+            None => self.damaged.get(&chunk) == Some(&Problem::OtherHistory),
+        };
+        if is_other_history {
+            return Err(Problem::OtherHistory);
+        }
+        self.manifest.check(&head)
+    }
+
+    fn checks(&self) -> impl Iterator<Item = ChunkCheck> {
+        self.in_flight.values().filter_map(|task| match task {
+            Task::Check(check) => Some(*check),
+            _ => None,
+        })
+    }
+
+    /// Whether a listing is in flight, or a probe that it may have started.
+    pub(in crate::log) fn is_listing(&self) -> bool {
+        self.checks()
+            .any(|check| matches!(check, ChunkCheck::Listing | ChunkCheck::Probe(_)))
+    }
+
+    fn probe(&mut self) {
+        if self.checks().any(|check| check.is_probe()) {
+            return;
+        }
+        let turn: Vec<_> = self.row.in_turn_after(self.probed).take(PROBES).collect();
+        for chunk in turn {
+            self.probed = chunk.last;
+            if !self.damaged.contains_key(&chunk) {
+                self.start(Task::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+            }
+        }
+    }
+
+    pub(in crate::log) fn list(&mut self) {
+        if !self.checks().any(|check| matches!(check, ChunkCheck::Listing)) {
+            self.start(Task::Check(ChunkCheck::Listing), Op::List);
+        }
+    }
+
+    /// If the listing has failed, the checks go by the lengths that are known.
+    fn listed(&mut self, result: Result<Outcome, DiskError>) {
+        if let Ok(Outcome::Files(files)) = result {
+            self.stray = None;
+            for file in chunks_among(files) {
+                self.note_file(file);
+            }
+        }
+        if self.scrubs.is_due() {
+            self.begin_scrub(Sealed::through(self.end));
+        }
+        self.recheck_next();
+    }
+
+    fn note_file(&mut self, file: StoredChunk) {
+        let chunk = file.range;
+        if self.row.contains(chunk) {
+            self.row.resize(chunk, file.bytes);
+            let differs = self
+                .manifest
+                .get(chunk)
+                .is_some_and(|current| current.bytes != file.bytes);
+            if differs
+                && !self.damaged.contains_key(&chunk)
+                && self.checks().filter(ChunkCheck::is_probe).count() < 2 * PROBES
+            {
+                self.start(Task::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+            }
+            return;
+        }
+        // Only their files tell where missing chunks end.
+        let replaced = self.row.covering(chunk);
+        if replaced.is_empty()
+            || replaced
+                .iter()
+                .any(|known| self.problem_of(*known) != Some(&Problem::Missing))
+        {
+            if self.row.find(chunk.first).is_some() {
+                self.stray = Some(chunk);
+            }
+            return;
+        }
+        for known in &replaced {
+            self.damaged.remove(known);
+        }
+        for part in self.row.insert_among_missing(file) {
+            self.damaged.insert(part, Problem::Missing);
+        }
+    }
+
+    pub(super) fn begin_scrub(&mut self, sealed: Sealed) {
+        self.scrubs.begin();
+        self.verification = Verification::new(sealed, &self.row);
+        self.continue_scrub();
+    }
+
+    pub(super) fn continue_scrub(&mut self) {
+        let is_resumed = self.verification.is_resumed;
+        if let Some(chunk) = self.verification.next(&self.row) {
+            return self.start(Task::Check(ChunkCheck::Scrub(chunk)), self.scan(chunk.range));
+        }
+        if is_resumed {
+            self.verification = Verification::new(Sealed::through(self.end), &self.row);
+            return self.continue_scrub();
+        }
+        self.scrubs.finish();
+        if self.scrubs.is_due() {
+            self.list();
+        }
+    }
+
+    /// Rechecks the damaged chunks in turn, from the newest to the oldest, because each vouches for the end of its predecessor.
+    fn recheck_next(&mut self) {
+        let end = self.rechecked.map_or(Bound::Unbounded, Bound::Excluded);
+        let older = self.damaged.range((Bound::Unbounded, end)).next_back();
+        if let Some(chunk) = older.map(|(chunk, _)| *chunk).or(self.last_damaged()) {
+            self.recheck(chunk);
+        }
+    }
+
+    pub(super) fn recheck(&mut self, chunk: ChunkRange) {
+        if self
+            .checks()
+            .any(|check| matches!(check, ChunkCheck::BeforeRecheck(_) | ChunkCheck::Recheck(..)))
+        {
+            return;
+        }
+        self.rechecked = Some(chunk);
+        let end = match self.row.find(chunk.last + 1) {
+            Some(next) if self.damaged.contains_key(&next.range) => None,
+            Some(next) => {
+                return self.start(
+                    Task::Check(ChunkCheck::BeforeRecheck(chunk)),
+                    read_head(next.range),
+                );
+            }
+            None => Some(self.end),
+        };
+        self.start(Task::Check(ChunkCheck::Recheck(chunk, end)), self.scan(chunk));
+    }
+}
+
+fn read_head(chunk: ChunkRange) -> Op {
+    Op::Read {
+        file: file_of(chunk),
+        offset: 0,
+        length: HEAD_BYTES_MAX,
+    }
+}

@@ -1,0 +1,81 @@
+//! A chunk that cannot be read. It counts as sound again once its file is put back.
+
+use raftlog_chunk::{Damage, Head};
+use raftlog_raft::ids::MemberId;
+use raftlog_replicate_log::ChunkRange;
+use raftlog_storage::{DiskError, DiskErrorKind, FileName};
+use thiserror::Error;
+
+/// The name of the file of a chunk.
+pub fn file_of(chunk: ChunkRange) -> FileName {
+    FileName::chunk(chunk.first, chunk.last)
+}
+
+/// A chunk that is damaged, missing, foreign or outdated.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and {}",
+    file_of(*.chunk), .chunk.first, .chunk.last, .problem.remedy()
+)]
+pub struct DamagedChunk {
+    /// The chunk. Missing chunks that adjoin count as one.
+    pub chunk: ChunkRange,
+    pub(super) problem: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(in crate::log) enum Problem {
+    #[error("it is missing")]
+    Missing,
+    #[error(transparent)]
+    Unreadable(DiskError),
+    #[error(transparent)]
+    Invalid(#[from] Damage),
+    #[error("it belongs to another data directory")]
+    OtherOwner,
+    #[error("it holds other operations than its name says")]
+    OtherRange,
+    #[error("it belongs to another history than the operations after it")]
+    OtherHistory,
+    #[error("it was damaged before this start, and is not checked again yet")]
+    Remembered,
+    #[error("it is older than an erasure")]
+    Outdated,
+}
+
+impl Problem {
+    fn remedy(&self) -> &'static str {
+        if *self == Self::Outdated {
+            return "wait until this one has erased the data again, which 'raftctl erase status' shows";
+        }
+        "put the file back from a backup of this one, or replace this one with 'raftctl member replace NODE' and an empty replicator, \
+         if 'raftctl status' shows another member with the whole history"
+    }
+}
+
+impl From<DiskError> for Problem {
+    fn from(error: DiskError) -> Self {
+        match error.kind {
+            DiskErrorKind::Missing | DiskErrorKind::Lost => Self::Missing,
+            DiskErrorKind::Full | DiskErrorKind::Failed => Self::Unreadable(error),
+        }
+    }
+}
+
+/// Checks that an intact head is that of the expected chunk.
+pub(in crate::log) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Result<(), Problem> {
+    if head.owner != owner.get() {
+        return Err(Problem::OtherOwner);
+    }
+    if head.before.index != chunk.first - 1 || head.last.index != chunk.last {
+        return Err(Problem::OtherRange);
+    }
+    Ok(())
+}
+
+/// Checks every byte of a file, and that it is the expected chunk.
+pub(super) fn check_whole(bytes: &[u8], owner: MemberId, chunk: ChunkRange) -> Result<Head, Problem> {
+    let (head, _) = raftlog_chunk::verify(bytes)?;
+    check_head(&head, owner, chunk)?;
+    Ok(head)
+}

@@ -1,0 +1,250 @@
+//! The erasure manifest says which file is current for each chunk that an erasure may have replaced.
+//!
+//! An older file of such a chunk, as from a backup, is intact and has the same hashes. Only the manifest tells it from the current file.
+//! A chunk that is not listed has had one file, so any intact copy of it will do.
+//!
+//! The manifest is derived data, which an [audit](crate::log::erasure::audit) can build again. So it needs no feature level: a version
+//! that does not know it leaves it alone, and each erasure by that version makes it too old to be loaded.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use raftlog_chunk::Head;
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::ChunkRange;
+use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::damaged::Problem;
+use super::row::{head_of, list_files};
+
+/// A [`ManifestRecord`], and its XXH3 as a little-endian u64. The seed is the ID of the directory.
+const FILE: FileName = FileName::named("erasure-manifest");
+/// A longer file is not loaded. This is enough for millions of chunks.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Identifies one of the files that a chunk has had.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(in crate::log) struct ChunkFingerprint {
+    #[prost(uint64, tag = "1")]
+    first: u64,
+    #[prost(uint64, tag = "2")]
+    last: u64,
+    #[prost(uint64, tag = "3")]
+    pub(in crate::log) bytes: u64,
+    #[prost(fixed32, tag = "4")]
+    crc: u32,
+}
+
+impl ChunkFingerprint {
+    pub(in crate::log) fn of(head: &Head) -> Self {
+        Self {
+            first: head.before.index.0.saturating_add(1),
+            last: head.last.index.0,
+            bytes: head.bytes as u64,
+            crc: head.crc,
+        }
+    }
+
+    /// For a chunk that this process has built or checked.
+    pub(in crate::log) fn of_intact(chunk: &[u8]) -> Self {
+        Self::of(&Head::decode(chunk).expect("the chunk is intact"))
+    }
+
+    fn chunk(self) -> ChunkRange {
+        ChunkRange {
+            first: OperationIndex(self.first),
+            last: OperationIndex(self.last),
+        }
+    }
+}
+
+#[derive(Message)]
+struct ManifestRecord {
+    #[prost(uint64, tag = "1")]
+    complete_through: u64,
+    #[prost(message, repeated, tag = "2")]
+    files: Vec<ChunkFingerprint>,
+    #[prost(message, optional, tag = "3")]
+    announced: Option<ChunkFingerprint>,
+}
+
+impl ManifestRecord {
+    /// `None` if the file is missing, damaged, or of another directory.
+    fn load(disk: &mut dyn Disk, owner: MemberId) -> Option<Self> {
+        let name = FILE.to_string();
+        let listed = list_files(disk)
+            .ok()?
+            .into_iter()
+            .find(|file| file.name == name)?;
+        let read = Op::Read {
+            file: FILE,
+            offset: 0,
+            length: usize::try_from(listed.bytes.min(FILE_BYTES_MAX)).ok()?,
+        };
+        let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
+            return None;
+        };
+        let (record, hash) = bytes.split_last_chunk()?;
+        if xxh3_64_with_seed(record, owner.get()) != u64::from_le_bytes(*hash) {
+            return None;
+        }
+        Self::decode(record).ok()
+    }
+
+    fn store(&self, owner: MemberId) -> Op {
+        let mut data = self.encode_to_vec();
+        let hash = xxh3_64_with_seed(&data, owner.get());
+        data.extend(hash.to_le_bytes());
+        Op::Replace {
+            file: FILE,
+            data: Bytes::from(data),
+        }
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum WriteState {
+    #[default]
+    Idle,
+    InFlight,
+    LacksSpace,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::log) struct ErasureManifest {
+    /// The manifest lists every chunk that the erasures up to this index have replaced. With `None`, it is not stored, and needs an audit.
+    complete_through: Option<OperationIndex>,
+    files: BTreeMap<ChunkRange, ChunkFingerprint>,
+    /// The file that is about to replace a listed one. After a crash, the chunk may have either.
+    announced: Option<ChunkFingerprint>,
+    needs_write: bool,
+    write: WriteState,
+}
+
+impl ErasureManifest {
+    /// The manifest of a directory whose chunks obey the erasures up to `erased_through`.
+    pub(super) fn load(disk: &mut dyn Disk, owner: MemberId, erased_through: OperationIndex) -> Self {
+        let record = ManifestRecord::load(disk, owner).unwrap_or_default();
+        let mut manifest = Self::default();
+        if record.complete_through < erased_through.0 {
+            return manifest;
+        }
+        manifest.complete_through = Some(OperationIndex(record.complete_through));
+        let is_in_place = |file: &ChunkFingerprint| {
+            head_of(disk, file.chunk()).is_some_and(|head| ChunkFingerprint::of(&head) == *file)
+        };
+        for file in record
+            .files
+            .into_iter()
+            .chain(record.announced.filter(is_in_place))
+        {
+            manifest.insert(file);
+        }
+        manifest
+    }
+
+    /// Stores the manifest of a new directory, in which no chunk has had an earlier file.
+    pub(in crate::log) fn store_empty(owner: MemberId, erased_through: OperationIndex) -> Op {
+        let record = ManifestRecord {
+            complete_through: erased_through.0,
+            ..ManifestRecord::default()
+        };
+        record.store(owner)
+    }
+
+    pub(in crate::log) fn is_complete(&self) -> bool {
+        self.complete_through.is_some()
+    }
+
+    pub(super) fn get(&self, chunk: ChunkRange) -> Option<ChunkFingerprint> {
+        self.files.get(&chunk).copied()
+    }
+
+    /// Checks that this is the head of its chunk's current file.
+    pub(super) fn check(&self, head: &Head) -> Result<(), Problem> {
+        let found = ChunkFingerprint::of(head);
+        match self.get(found.chunk()) {
+            Some(current) if current != found => Err(Problem::Outdated),
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes this file the current one. The next write includes it.
+    pub(in crate::log) fn insert(&mut self, file: ChunkFingerprint) {
+        self.files.insert(file.chunk(), file);
+        self.announced = None;
+    }
+
+    pub(super) fn remove(&mut self, chunk: ChunkRange) {
+        self.files.remove(&chunk);
+    }
+
+    /// Prepares the replacement of a file, which may begin once the manifest [is stored](Self::is_stored).
+    pub(in crate::log) fn announce(&mut self, file: ChunkFingerprint) {
+        if self.is_complete() && self.files.contains_key(&file.chunk()) {
+            self.announced = Some(file);
+            self.needs_write = true;
+        }
+    }
+
+    /// The erasures up to this index replace no further chunk.
+    pub(in crate::log) fn advance(&mut self, through: OperationIndex) {
+        if self.is_complete() {
+            self.complete(through);
+        }
+    }
+
+    /// Every chunk that the erasures up to this index have replaced is listed.
+    pub(in crate::log) fn complete(&mut self, through: OperationIndex) {
+        self.complete_through = self.complete_through.max(Some(through));
+        self.needs_write = true;
+    }
+
+    pub(in crate::log) fn is_stored(&self) -> bool {
+        !self.needs_write && self.write == WriteState::Idle
+    }
+
+    pub(in crate::log) fn lacks_space(&self) -> bool {
+        self.write == WriteState::LacksSpace
+    }
+
+    /// The disk may have space again.
+    pub(in crate::log) fn retry(&mut self) {
+        if self.lacks_space() {
+            self.write = WriteState::Idle;
+        }
+    }
+
+    /// The write that is due, whose result belongs to [`ErasureManifest::written`].
+    pub(super) fn next_write(&mut self, owner: MemberId) -> Option<Op> {
+        if !self.needs_write || self.write != WriteState::Idle {
+            return None;
+        }
+        let record = ManifestRecord {
+            complete_through: self
+                .complete_through
+                .expect("only a complete manifest is written")
+                .0,
+            files: self.files.values().copied().collect(),
+            announced: self.announced,
+        };
+        self.needs_write = false;
+        self.write = WriteState::InFlight;
+        Some(record.store(owner))
+    }
+
+    /// An error is fatal.
+    pub(super) fn written(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+        match result {
+            Ok(_) => self.write = WriteState::Idle,
+            Err(error) if error.kind == DiskErrorKind::Full => {
+                self.needs_write = true;
+                self.write = WriteState::LacksSpace;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! The list of chunks. Their names say which operations they hold, so a start opens none of them.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use raftlog_chunk::{HEAD_BYTES_MAX, Head};
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::ChunkRange;
+use raftlog_storage::{Disk, DiskError, FileInfo, FileName, Op, OpenError, Outcome};
+
+use super::damaged::file_of;
+use crate::log::durable_state::DurableState;
+
+/// A chunk on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredChunk {
+    /// Its operations.
+    pub range: ChunkRange,
+    /// The length of its file; 0 if that is missing.
+    pub bytes: u64,
+}
+
+/// Chunks without gaps or overlaps, the oldest first.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Row {
+    chunks: VecDeque<StoredChunk>,
+    bytes: u64,
+}
+
+impl Row {
+    /// Compares the files with the state, and removes those that a crash has left over.
+    pub(super) fn open(
+        disk: &mut dyn Disk,
+        owner: MemberId,
+        state: &DurableState,
+    ) -> Result<Self, OpenError> {
+        let sealed = state.before_segments().index;
+        let mut row = Self::default();
+        let mut reached = state.base.index;
+        let mut left_over = Vec::new();
+        for chunk in chunks_among(list_files(disk)?) {
+            let ChunkRange { first, last } = chunk.range;
+            let was_dropped = last <= state.base.index;
+            // A chunk is written only once the state with its predecessor is on disk.
+            let is_unrecorded = first - 1 == sealed;
+            let is_needless = state.sealed.is_some() && (was_dropped || is_unrecorded);
+            // A chunk of another directory was put here by hand, and may be the last copy of its operations.
+            if is_needless && head_of(disk, chunk.range).is_none_or(|head| head.owner == owner.get()) {
+                left_over.push(chunk.range);
+            } else if first > reached && last <= sealed {
+                row.push_missing(reached, first - 1);
+                row.push(chunk);
+                reached = last;
+            } else {
+                // Of two files that overlap, the first may be the one from another directory.
+                let is_foreign = |previous: &StoredChunk| {
+                    first <= reached
+                        && head_of(disk, previous.range).is_some_and(|head| head.owner != owner.get())
+                };
+                let misfit = row.chunks.back().copied().filter(is_foreign).unwrap_or(chunk);
+                return Err(OpenError::Identity(format!(
+                    "{}/{} does not fit the other files, whose chunks end with operation {sealed}: put back all files of one directory \
+                     from one time, or move this file away",
+                    disk.directory(),
+                    file_of(misfit.range)
+                )));
+            }
+        }
+        row.push_missing(reached, sealed);
+        for chunk in left_over {
+            disk.execute(&Op::Remove { file: file_of(chunk) })?;
+        }
+        Ok(row)
+    }
+
+    fn push_missing(&mut self, after: OperationIndex, last: OperationIndex) {
+        if after < last {
+            let range = ChunkRange {
+                first: after + 1,
+                last,
+            };
+            self.push(StoredChunk { range, bytes: 0 });
+        }
+    }
+
+    pub(super) fn push(&mut self, chunk: StoredChunk) {
+        let adjoins = |last: &StoredChunk| last.range.last + 1 == chunk.range.first;
+        assert!(self.chunks.back().is_none_or(adjoins), "chunks leave no gap");
+        self.bytes += chunk.bytes;
+        self.chunks.push_back(chunk);
+    }
+
+    /// Notes the new length of a chunk that was replaced.
+    pub(super) fn resize(&mut self, range: ChunkRange, bytes: u64) {
+        if let Ok(at) = self.chunks.binary_search_by_key(&range, |chunk| chunk.range) {
+            self.bytes = self.bytes - self.chunks[at].bytes + bytes;
+            self.chunks[at].bytes = bytes;
+        }
+    }
+
+    /// The positions of the chunks that have any of these operations.
+    fn overlapping(&self, range: ChunkRange) -> Range<usize> {
+        let start = self
+            .chunks
+            .partition_point(|chunk| chunk.range.last < range.first);
+        let end = self
+            .chunks
+            .partition_point(|chunk| chunk.range.first <= range.last);
+        start..end
+    }
+
+    /// The chunks with these operations; none unless the row has them all.
+    pub(super) fn covering(&self, range: ChunkRange) -> Vec<ChunkRange> {
+        if self.find(range.first).is_none() || self.find(range.last).is_none() {
+            return Vec::new();
+        }
+        self.chunks
+            .range(self.overlapping(range))
+            .map(|chunk| chunk.range)
+            .collect()
+    }
+
+    /// Replaces the missing chunks that [cover](Self::covering) a file by that file and the gaps beside it. Returns these parts.
+    pub(super) fn insert_among_missing(&mut self, file: StoredChunk) -> Vec<ChunkRange> {
+        let replaced = self.overlapping(file.range);
+        let mut parts = Self::default();
+        parts.push_missing(self.chunks[replaced.start].range.first - 1, file.range.first - 1);
+        parts.push(file);
+        parts.push_missing(file.range.last, self.chunks[replaced.end - 1].range.last);
+        self.bytes -= self
+            .chunks
+            .drain(replaced.clone())
+            .map(|chunk| chunk.bytes)
+            .sum::<u64>();
+        self.bytes += file.bytes;
+        for (offset, part) in parts.iter().enumerate() {
+            self.chunks.insert(replaced.start + offset, part);
+        }
+        parts.iter().map(|part| part.range).collect()
+    }
+
+    pub(in crate::log) fn contains(&self, chunk: ChunkRange) -> bool {
+        self.find(chunk.first).is_some_and(|found| found.range == chunk)
+    }
+
+    /// Takes the oldest chunk, unless it has an operation after `index`.
+    pub(super) fn pop_through(&mut self, index: OperationIndex) -> Option<StoredChunk> {
+        let chunk = self.chunks.pop_front_if(|chunk| chunk.range.last <= index)?;
+        self.bytes -= chunk.bytes;
+        Some(chunk)
+    }
+
+    /// The chunk with this operation.
+    pub(in crate::log) fn find(&self, index: OperationIndex) -> Option<StoredChunk> {
+        let at = self.chunks.partition_point(|chunk| chunk.range.last < index);
+        self.chunks
+            .get(at)
+            .copied()
+            .filter(|chunk| chunk.range.first <= index)
+    }
+
+    pub(in crate::log) fn iter(&self) -> impl Iterator<Item = StoredChunk> {
+        self.chunks.iter().copied()
+    }
+
+    /// The chunks after this operation, and then the others.
+    pub(super) fn in_turn_after(&self, index: OperationIndex) -> impl Iterator<Item = ChunkRange> {
+        let at = self.chunks.partition_point(|chunk| chunk.range.last <= index);
+        self.chunks
+            .range(at..)
+            .chain(self.chunks.range(..at))
+            .map(|chunk| chunk.range)
+    }
+
+    pub(in crate::log) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+pub(super) fn list_files(disk: &mut dyn Disk) -> Result<Vec<FileInfo>, DiskError> {
+    match disk.execute(&Op::List)? {
+        Outcome::Files(files) => Ok(files),
+        other => unreachable!("expected files, not {other:?}"),
+    }
+}
+
+/// The files of chunks, in order.
+pub(super) fn chunks_among(files: Vec<FileInfo>) -> Vec<StoredChunk> {
+    let mut chunks = Vec::new();
+    for file in files {
+        if let Some((first, last)) = FileName::parse_chunk(&file.name) {
+            chunks.push(StoredChunk {
+                range: ChunkRange { first, last },
+                bytes: file.bytes,
+            });
+        }
+    }
+    chunks.sort_unstable_by_key(|chunk| chunk.range);
+    chunks
+}
+
+/// The head of a chunk, if it can be read.
+pub(in crate::log) fn head_of(disk: &mut dyn Disk, chunk: ChunkRange) -> Option<Head> {
+    let read = Op::Read {
+        file: file_of(chunk),
+        offset: 0,
+        length: HEAD_BYTES_MAX,
+    };
+    let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
+        return None;
+    };
+    Head::decode(&bytes).ok()
+}

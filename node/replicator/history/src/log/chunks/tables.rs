@@ -1,0 +1,163 @@
+//! The steps of a read from a chunk: its head, a page of its table, and blocks. Recent heads and pages stay in memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use raftlog_chunk::{Block, Damage, HEAD_BYTES_MAX, Head, Page};
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::{ChunkRange, Operation};
+
+use super::damaged::{Problem, check_head};
+use super::manifest::ErasureManifest;
+use crate::log::request::Read;
+
+/// This many heads stay in memory, and as many pages. Together they take at most 4 MiB.
+const CACHED_MAX: usize = 1_024;
+
+/// The part of a chunk that a read needs next.
+#[derive(Debug)]
+pub(super) enum Part {
+    Head,
+    Page(Page),
+    /// At least one block. They adjoin.
+    Blocks(Vec<Block>),
+}
+
+/// The result of a step.
+pub(super) enum Found {
+    Next(Part),
+    /// At least one operation.
+    Operations(Vec<Operation>),
+}
+
+impl Part {
+    pub(super) fn extent(&self) -> Range<usize> {
+        match self {
+            Self::Head => 0..HEAD_BYTES_MAX,
+            Self::Page(page) => page.extent(),
+            Self::Blocks(blocks) => blocks[0].extent().start..blocks[blocks.len() - 1].extent().end,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    heads: Cache<Head>,
+    pages: Cache<Vec<Block>>,
+}
+
+impl Tables {
+    /// The first part for this read that is not in memory.
+    pub(super) fn first_part(&self, read: Read) -> Part {
+        let blocks = self
+            .pages
+            .at_or_before(read.first)
+            .and_then(|page| blocks_for(read, page));
+        let head = self
+            .heads
+            .at_or_before(read.first)
+            .filter(|head| read.first <= head.last.index);
+        let page = head.and_then(|head| head.page_of(read.first).ok());
+        blocks.or(page.map(Part::Page)).unwrap_or(Part::Head)
+    }
+
+    /// Takes the bytes of a part.
+    pub(super) fn take(
+        &mut self,
+        read: Read,
+        owner: MemberId,
+        manifest: &ErasureManifest,
+        chunk: ChunkRange,
+        part: Part,
+        bytes: Bytes,
+    ) -> Result<Found, Problem> {
+        match part {
+            Part::Head => {
+                let head = Head::decode(&bytes)?;
+                check_head(&head, owner, chunk)?;
+                manifest.check(&head)?;
+                let page = head.page_of(read.first)?;
+                self.heads.insert(chunk.first, head);
+                Ok(Found::Next(Part::Page(page)))
+            }
+            Part::Page(page) => {
+                let blocks = page.decode(&bytes)?;
+                let next = blocks_for(read, &blocks).ok_or(Damage::Table)?;
+                self.pages.insert(blocks[0].before.index + 1, blocks);
+                Ok(Found::Next(next))
+            }
+            Part::Blocks(blocks) => Ok(Found::Operations(operations_for(read, &blocks, bytes)?)),
+        }
+    }
+}
+
+/// The blocks that a read needs of a page that begins at or before it; `None` if the page ends before it.
+fn blocks_for(read: Read, page: &[Block]) -> Option<Part> {
+    let mut needed = Vec::new();
+    let mut bytes = 0;
+    for block in page.iter().filter(|block| block.last.index >= read.first) {
+        needed.push(*block);
+        bytes += block.expanded_bytes();
+        if bytes >= read.bytes_max || block.last.index >= read.last {
+            break;
+        }
+    }
+    (!needed.is_empty()).then_some(Part::Blocks(needed))
+}
+
+fn operations_for(read: Read, blocks: &[Block], mut stored: Bytes) -> Result<Vec<Operation>, Damage> {
+    let mut operations = Vec::new();
+    let mut weight = 0;
+    for block in blocks {
+        let length = block.extent().len().min(stored.len());
+        for operation in block.expand(stored.split_to(length))? {
+            let operation = operation?;
+            let index = operation.index;
+            if index < read.first {
+                continue;
+            }
+            weight += operation.weight();
+            if weight <= read.bytes_max || operations.is_empty() {
+                operations.push(operation);
+            }
+            if weight >= read.bytes_max || index >= read.last {
+                return Ok(operations);
+            }
+        }
+    }
+    Ok(operations)
+}
+
+/// Values by their first operation. The value that was inserted first leaves first.
+#[derive(Debug)]
+struct Cache<T> {
+    values: BTreeMap<OperationIndex, T>,
+    order: VecDeque<OperationIndex>,
+}
+
+impl<T> Default for Cache<T> {
+    fn default() -> Self {
+        Self {
+            values: BTreeMap::new(),
+            order: VecDeque::new(),
+        }
+    }
+}
+
+impl<T> Cache<T> {
+    fn at_or_before(&self, index: OperationIndex) -> Option<&T> {
+        self.values.range(..=index).next_back().map(|(_, value)| value)
+    }
+
+    fn insert(&mut self, first: OperationIndex, value: T) {
+        if self.values.insert(first, value).is_none() {
+            self.order.push_back(first);
+        }
+        if self.order.len() > CACHED_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.values.remove(&oldest);
+        }
+    }
+}

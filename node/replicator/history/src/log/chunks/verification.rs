@@ -1,0 +1,80 @@
+//! The walk of one scrub, which checks every byte of the chunks. It goes from the newest to the oldest, because the state vouches for the
+//! end of the newest chunk, and each chunk for the end of its predecessor.
+
+use raftlog_chunk::Head;
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::OperationPosition;
+
+use super::damaged::{Problem, check_whole};
+use super::row::{Row, StoredChunk};
+use crate::log::durable_state::Sealed;
+
+/// The bookmark moves after this many bytes. So each start checks all of a shorter history.
+const BOOKMARK_BYTES: u64 = 256 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Verification {
+    /// The chunks up to here are not checked yet.
+    through: OperationIndex,
+    /// The position at `through`, unless the chunk after it is damaged.
+    expected: Option<OperationPosition>,
+    pub(super) unverified_bytes: u64,
+    /// See [`Sealed::unverified`].
+    pub(super) bookmark: OperationPosition,
+    bytes_since_bookmark: u64,
+    /// The walk has begun at the bookmark of an earlier process, and leaves out the newer chunks.
+    pub(super) is_resumed: bool,
+}
+
+impl Verification {
+    pub(super) fn new(sealed: Sealed, row: &Row) -> Self {
+        let is_resumed = row.find(sealed.unverified.index).is_some();
+        let start = if is_resumed {
+            sealed.unverified
+        } else {
+            sealed.last
+        };
+        let unverified = row.iter().filter(|chunk| chunk.range.first <= start.index);
+        Self {
+            through: start.index,
+            expected: Some(start),
+            unverified_bytes: unverified.map(|chunk| chunk.bytes).sum(),
+            bookmark: sealed.unverified,
+            bytes_since_bookmark: 0,
+            is_resumed,
+        }
+    }
+
+    /// The chunk to check next.
+    pub(super) fn next(&mut self, row: &Row) -> Option<StoredChunk> {
+        let next = row.find(self.through);
+        if next.is_none() {
+            *self = Self::default();
+        }
+        next
+    }
+
+    /// Takes the contents of the chunk that [`Verification::next`] has returned.
+    pub(super) fn check(
+        &mut self,
+        owner: MemberId,
+        chunk: StoredChunk,
+        bytes: Result<bytes::Bytes, Problem>,
+    ) -> Result<Head, Problem> {
+        let expected = self.expected.take();
+        self.through = chunk.range.first - 1;
+        // An erasure may have made the chunk longer.
+        self.unverified_bytes = self.unverified_bytes.saturating_sub(chunk.bytes);
+        let head = check_whole(&bytes?, owner, chunk.range)?;
+        if expected.is_some_and(|expected| expected != head.last) {
+            return Err(Problem::OtherHistory);
+        }
+        self.expected = Some(head.before);
+        self.bytes_since_bookmark += chunk.bytes;
+        if self.bytes_since_bookmark >= BOOKMARK_BYTES {
+            self.bytes_since_bookmark = 0;
+            self.bookmark = head.before;
+        }
+        Ok(head)
+    }
+}

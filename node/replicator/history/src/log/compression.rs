@@ -1,0 +1,124 @@
+//! The part of sealing and erasure that takes CPU time. It is an effect, so that a runtime can do it on another thread.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_chunk::{ChunkBuilder, Damage};
+use raftlog_raft::ids::MemberId;
+use raftlog_replicate_log::erasure::Mask;
+use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
+use raftlog_storage::Op;
+
+use super::chunks::{Problem, StoredChunk, file_of};
+use super::erasure::audit::{InspectedChunk, inspect};
+
+/// Work on a chunk.
+#[derive(Debug)]
+pub struct Compression(pub(super) Work);
+
+#[derive(Debug)]
+pub(super) enum Work {
+    /// Add as many of these operations as fit.
+    Add(Box<ChunkBuilder>, Vec<Operation>),
+    /// Complete the chunk for this owner.
+    Finish(Box<ChunkBuilder>, MemberId),
+    /// Apply erasures to the bytes of a stored chunk.
+    Rewrite {
+        chunk: ChunkRange,
+        bytes: Bytes,
+        mask: Arc<Mask>,
+    },
+    /// See [`inspect`].
+    Inspect {
+        chunk: ChunkRange,
+        owner: MemberId,
+        bytes: Bytes,
+        mask: Arc<Mask>,
+    },
+}
+
+/// The result of a [`Compression`], for [`Log::compressed`](super::Log::compressed).
+#[derive(Debug)]
+pub struct Compressed(pub(super) Result<Built, Damage>);
+
+#[derive(Debug)]
+pub(super) enum Built {
+    Open(Box<ChunkBuilder>),
+    Complete(NewChunk),
+    Rewritten(ChunkRange, Result<Option<Bytes>, Problem>),
+    Inspected(ChunkRange, Result<InspectedChunk, Problem>),
+}
+
+/// A chunk that is not on disk yet.
+#[derive(Debug, Clone)]
+pub(super) struct NewChunk {
+    range: ChunkRange,
+    pub(super) last: OperationPosition,
+    bytes: Bytes,
+}
+
+impl Compression {
+    /// Does the work, which takes some milliseconds.
+    pub fn run(self) -> Compressed {
+        Compressed(match self.0 {
+            Work::Add(builder, operations) => add(builder, operations),
+            Work::Finish(builder, owner) => NewChunk::of(*builder, owner).map(Built::Complete),
+            Work::Rewrite { chunk, bytes, mask } => {
+                let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
+                Ok(Built::Rewritten(chunk, rewritten.map_err(Problem::from)))
+            }
+            Work::Inspect {
+                chunk,
+                owner,
+                bytes,
+                mask,
+            } => Ok(Built::Inspected(chunk, inspect(chunk, owner, &bytes, &mask))),
+        })
+    }
+
+    /// Whether it belongs to an erasure, which no writer waits for.
+    pub fn is_erasure(&self) -> bool {
+        matches!(self.0, Work::Rewrite { .. } | Work::Inspect { .. })
+    }
+}
+
+fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, Damage> {
+    for operation in operations {
+        if builder.is_full() {
+            break;
+        }
+        builder.push(operation)?;
+    }
+    Ok(Built::Open(builder))
+}
+
+impl NewChunk {
+    pub(super) fn of(builder: ChunkBuilder, owner: MemberId) -> Result<Self, Damage> {
+        let last = builder.last();
+        let range = ChunkRange {
+            first: builder.before().index + 1,
+            last: last.index,
+        };
+        Ok(Self {
+            range,
+            last,
+            bytes: builder.finish(owner.get())?,
+        })
+    }
+
+    /// The file needs no temporary name: it counts only once the state names it, and a start removes it otherwise.
+    pub(super) fn store(&self) -> Op {
+        Op::Create {
+            file: file_of(self.range),
+            head: self.bytes.clone(),
+            length: self.bytes.len() as u64,
+        }
+    }
+
+    pub(super) fn stored(&self) -> StoredChunk {
+        StoredChunk {
+            range: self.range,
+            bytes: self.bytes.len() as u64,
+        }
+    }
+}

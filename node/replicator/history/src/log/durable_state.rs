@@ -1,0 +1,355 @@
+//! The state of the replicator that is written together with its operations.
+
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_replicate_log::OperationPosition;
+use raftlog_time::UnixMicros;
+
+use crate::log::ages::CommitTimes;
+
+/// The state in every write to the log. No position in it is beyond the operations that were written before or
+/// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log
+/// continues there.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DurableState {
+    /// Absent until the replicator has met a node.
+    pub cluster: Option<ClusterId>,
+    /// The member ID of the last paired node.
+    pub member: Option<MemberId>,
+    /// The history begins after this position. Everything up to it is in snapshots.
+    pub base: OperationPosition,
+    /// The last committed operation.
+    pub commit: OperationPosition,
+    /// The last executed operation.
+    pub executed: OperationPosition,
+    /// Records of the age of operations; empty without an age limit.
+    pub ages: Arc<CommitTimes>,
+    /// The execution mark, which the glossary calls the progress mark: the last operation that the replicators of leaders have
+    /// executed. It is absent if every replicator executes.
+    pub mark: Option<OperationPosition>,
+    /// The first operation with attributes, which may be uncommitted or still to come; 0 below feature level 3.
+    pub attributes_from: OperationIndex,
+    /// The time of the operation at `commit`; 0 if it has none, or was restored from a snapshot.
+    pub commit_time: UnixMicros,
+    /// The operation after `base` belongs to the same submission.
+    pub base_continues: bool,
+    /// Present from feature level 5 on, if the replicator has kept all operations since.
+    pub sealed: Option<Sealed>,
+}
+
+/// The state of the chunks. It says which files must exist, so a missing chunk is never taken for dropped history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sealed {
+    /// The chunks hold the operations after [`DurableState::base`] up to here, and the segments hold the rest. It is at least the base.
+    pub last: OperationPosition,
+    /// The node relies on this replicator to keep all operations.
+    pub is_promised: bool,
+    /// The verification of a long history has yet to check the chunks up to here. With index 0, the next start checks all chunks.
+    pub unverified: OperationPosition,
+    /// An operation of the newest chunk that is known to be damaged, or 0. Without it, a restart would make the history look whole.
+    pub damaged: OperationIndex,
+    /// The last committed `$erase` operation, or 0.
+    pub last_erasure: OperationIndex,
+    /// No file has data that the erasures up to this index have selected.
+    pub erased_through: OperationIndex,
+}
+
+impl Sealed {
+    /// The state with chunks up to `last`, and without a promise.
+    pub(crate) fn through(last: OperationPosition) -> Self {
+        Self {
+            last,
+            is_promised: false,
+            unverified: OperationPosition::default(),
+            damaged: OperationIndex(0),
+            last_erasure: OperationIndex(0),
+            erased_through: OperationIndex(0),
+        }
+    }
+}
+
+/// With chunks. Version 0.3.0 refuses it, instead of taking sealed history for dropped.
+const VERSION: u8 = 6;
+/// A flag of [`VERSION`].
+const IS_PROMISED: u8 = 4;
+
+/// With the attributes of feature level 3. Below that level, earlier versions are written, so that an upgrade can be undone.
+const VERSION_WITHOUT_CHUNKS: u8 = 5;
+/// Flags from [`VERSION_WITHOUT_CHUNKS`] on.
+const HAS_MARK: u8 = 1;
+const BASE_CONTINUES: u8 = 2;
+/// With an execution mark and ages.
+const VERSION_WITHOUT_ATTRIBUTES: u8 = 4;
+/// Without a mark.
+const VERSION_WITHOUT_MARK: u8 = 3;
+/// Without ages. A directory without an age limit stays readable for the previous release.
+const VERSION_WITHOUT_AGES: u8 = 2;
+/// Without a base: the log is not compacted.
+const VERSION_WITHOUT_BASE: u8 = 1;
+
+impl DurableState {
+    /// The position after which the segments begin.
+    pub(crate) fn before_segments(&self) -> OperationPosition {
+        self.sealed.map_or(self.base, |sealed| sealed.last)
+    }
+
+    /// The feature level that a version has to support to read a directory with this state.
+    pub fn feature_level(&self) -> FeatureLevel {
+        if self.sealed.is_some() {
+            FeatureLevel::CHUNKS
+        } else if self.has_attributes() {
+            FeatureLevel::ATTRIBUTES
+        } else {
+            FeatureLevel::FIRST
+        }
+    }
+
+    fn has_attributes(&self) -> bool {
+        self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0
+    }
+
+    /// See [`Sealed::is_promised`].
+    pub fn is_promised(&self) -> bool {
+        self.sealed.is_some_and(|sealed| sealed.is_promised)
+    }
+
+    /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
+    /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
+    ///
+    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
+    /// always the ages. Version 6 has the two positions and the three indexes of [`Sealed`] before the ages.
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(163);
+        let version = match (self.mark, self.ages.is_empty()) {
+            _ if self.sealed.is_some() => VERSION,
+            _ if self.has_attributes() => VERSION_WITHOUT_CHUNKS,
+            (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
+            (None, false) => VERSION_WITHOUT_MARK,
+            (None, true) => VERSION_WITHOUT_AGES,
+        };
+        out.put_u8(version);
+        if version >= VERSION_WITHOUT_CHUNKS {
+            let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
+            let promised = if self.is_promised() { IS_PROMISED } else { 0 };
+            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised);
+            out.put_u64_le(self.attributes_from.0);
+            out.put_u64_le(self.commit_time.0);
+        }
+        out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
+        out.put_u64_le(self.member.map_or(0, MemberId::get));
+        for position in [self.commit, self.executed, self.base]
+            .into_iter()
+            .chain(self.mark)
+            .chain(
+                self.sealed
+                    .iter()
+                    .flat_map(|sealed| [sealed.last, sealed.unverified]),
+            )
+        {
+            out.put_u64_le(position.index.0);
+            out.put_u64_le(position.term.0);
+            out.put_u64_le(position.running_hash);
+            if version >= VERSION_WITHOUT_CHUNKS {
+                out.put_u64_le(position.attributes_hash);
+            }
+        }
+        if let Some(sealed) = self.sealed {
+            out.put_u64_le(sealed.damaged.0);
+            out.put_u64_le(sealed.last_erasure.0);
+            out.put_u64_le(sealed.erased_through.0);
+        }
+        if version >= VERSION_WITHOUT_MARK {
+            self.ages.encode(&mut out);
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(mut from: Bytes) -> anyhow::Result<Self> {
+        let version = match from.try_get_u8() {
+            Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
+            Ok(other) => {
+                bail!("the replicator's state has version {other}, this binary reads {VERSION}");
+            }
+            Err(_) => bail!("the replicator's state is empty"),
+        };
+        let cut_short = |_| anyhow!("the replicator's state is cut short");
+        let flags = match version {
+            VERSION_WITHOUT_CHUNKS.. => from.try_get_u8().map_err(cut_short)?,
+            VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
+            _ => 0,
+        };
+        let later_flags = if version == VERSION { IS_PROMISED } else { 0 };
+        if flags & !(HAS_MARK | BASE_CONTINUES | later_flags) != 0 {
+            bail!("the replicator's state has the unknown flags {flags:#x}");
+        }
+        let mut next = || from.try_get_u64_le().map_err(cut_short);
+        let (attributes_from, commit_time) = if version >= VERSION_WITHOUT_CHUNKS {
+            (next()?, next()?)
+        } else {
+            (0, 0)
+        };
+        let cluster = ClusterId::new(next()?);
+        let member = MemberId::new(next()?);
+        let mut position = || {
+            anyhow::Ok(OperationPosition {
+                index: OperationIndex(next()?),
+                term: Term(next()?),
+                running_hash: next()?,
+                attributes_hash: if version >= VERSION_WITHOUT_CHUNKS {
+                    next()?
+                } else {
+                    0
+                },
+            })
+        };
+        let commit = position()?;
+        let executed = position()?;
+        let base = if version == VERSION_WITHOUT_BASE {
+            OperationPosition::default()
+        } else {
+            position()?
+        };
+        let mark = (flags & HAS_MARK != 0).then(&mut position).transpose()?;
+        let sealed = match version {
+            VERSION => Some(Sealed {
+                last: position()?,
+                is_promised: flags & IS_PROMISED != 0,
+                unverified: position()?,
+                damaged: OperationIndex(next()?),
+                last_erasure: OperationIndex(next()?),
+                erased_through: OperationIndex(next()?),
+            }),
+            _ => None,
+        };
+        let ages = if version >= VERSION_WITHOUT_MARK {
+            CommitTimes::decode(&mut from, commit.index)?
+        } else {
+            CommitTimes::default()
+        };
+        let state = Self {
+            cluster,
+            member,
+            base,
+            commit,
+            executed,
+            ages: Arc::new(ages),
+            mark,
+            attributes_from: OperationIndex(attributes_from),
+            commit_time: UnixMicros(commit_time),
+            base_continues: flags & BASE_CONTINUES != 0,
+            sealed,
+        };
+        if from.has_remaining() {
+            bail!("the replicator's state is {} bytes too long", from.remaining());
+        }
+        Ok(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::log::ages::Ages;
+
+    fn position(index: u64) -> OperationPosition {
+        OperationPosition {
+            index: OperationIndex(index),
+            term: Term(1),
+            running_hash: 11 * index,
+            attributes_hash: 0,
+        }
+    }
+
+    fn state(ages: Arc<CommitTimes>) -> DurableState {
+        DurableState {
+            cluster: ClusterId::new(5),
+            member: None,
+            base: position(7),
+            commit: position(9),
+            executed: position(8),
+            ages,
+            ..DurableState::default()
+        }
+    }
+
+    fn commit_times() -> Arc<CommitTimes> {
+        let mut ages = Ages::default();
+        ages.tick(
+            1_000,
+            Duration::from_secs(32),
+            OperationIndex(7),
+            OperationIndex(8),
+        );
+        ages.tick(
+            2_000,
+            Duration::from_secs(32),
+            OperationIndex(7),
+            OperationIndex(9),
+        );
+        ages.times()
+    }
+
+    #[test]
+    fn state_survives_a_round_trip_and_invalid_states_are_refused() {
+        let marked = DurableState {
+            mark: Some(position(7)),
+            ..state(commit_times())
+        };
+        let only_marked = DurableState {
+            mark: Some(position(7)),
+            ..state(Arc::default())
+        };
+        let with_attributes = |state: &DurableState| DurableState {
+            commit: OperationPosition {
+                attributes_hash: 4,
+                ..state.commit
+            },
+            attributes_from: OperationIndex(9),
+            commit_time: UnixMicros(3),
+            base_continues: state.mark.is_some(),
+            ..state.clone()
+        };
+        for (state, version) in [
+            (with_attributes(&state(Arc::default())), 5),
+            (with_attributes(&marked), 5),
+            (state(Arc::default()), 2),
+            (state(commit_times()), 3),
+            (marked, 4),
+            (only_marked, 4),
+        ] {
+            let bytes = state.encode();
+            assert_eq!(bytes[0], version);
+            assert_eq!(DurableState::decode(bytes.clone()).unwrap(), state);
+            for length in 0..bytes.len() {
+                assert!(
+                    DurableState::decode(bytes.slice(..length)).is_err(),
+                    "{length} bytes"
+                );
+            }
+            assert!(DurableState::decode([&bytes[..], b"x"].concat().into()).is_err());
+            for version in [0, 6, 9] {
+                assert!(DurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
+            }
+        }
+    }
+
+    #[test]
+    fn earlier_versions_are_read_and_written_where_possible() {
+        let state = state(Arc::default());
+        let bytes = state.encode();
+        assert_eq!((bytes[0], bytes.len()), (VERSION_WITHOUT_AGES, 89));
+        // The first version ends where the base begins.
+        let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
+        let base = OperationPosition::default();
+        assert_eq!(
+            DurableState::decode(before.into()).unwrap(),
+            DurableState { base, ..state }
+        );
+    }
+}

@@ -1,0 +1,357 @@
+//! An *audit* applies the erasures of the past again: to outdated chunks, or to all chunks if the erasure manifest is missing.
+//!
+//! Those erasures are only in the chunks, and each follows the operations that it selects. So the audit walks from the newest chunk to the
+//! oldest *suspect*, and collects them on its way. If they are too many for memory, it walks again from the first that it has left out.
+//!
+//! The audit of a long history takes hours, so sealing goes on, and a pass may run between two of its chunks. After a crash it begins anew.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use raftlog_replicate_log::ChunkRange;
+use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_storage::{DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
+
+use crate::effect::{Effects, LogEffect, LogNotice};
+use crate::log::Log;
+use crate::log::chunks::{ChunkFingerprint, Problem, check_head, data_of, file_of};
+use crate::log::compression::{Compression, Work};
+
+/// ID of the operations that read and replace a chunk. It is next to [`ERASE_CHUNK`](super::ERASE_CHUNK).
+pub(in crate::log) const AUDIT_CHUNK: OpId = OpId(u64::MAX - 4);
+/// Without a manifest, reads of chunks wait for the audit, but only this many ticks: a long history must not be unavailable for hours.
+const HELD_TICKS_MAX: u64 = 5;
+
+/// Whether the files still obey the erasures that were carried out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditStatus {
+    /// No file is in doubt.
+    Passed,
+    /// Files are being checked, or erased again.
+    Running,
+    /// A damaged file may have erased data, or an erasure that another file has to obey.
+    Blocked,
+    /// This file is no part of the history, so no erasure reaches it.
+    StrayFile(FileName),
+}
+
+#[derive(Debug)]
+pub(in crate::log) struct ErasureAudit {
+    suspects: ChunkRange,
+    /// An operation of the current chunk.
+    position: OperationIndex,
+    /// The erasures of this walk so far.
+    mask: Arc<Mask>,
+    /// The number of subjects, prefixes and indexes that this walk has collected.
+    selectors: usize,
+    /// Where the next walk begins, once this one collects no more.
+    next_walk: Option<OperationIndex>,
+    step: AuditStep,
+    ticks: u64,
+}
+
+#[derive(Debug, Default)]
+enum AuditStep {
+    #[default]
+    NextChunk,
+    Reading(ChunkRange),
+    ToInspect(ChunkRange, Bytes),
+    Inspecting,
+    Inspected(ChunkRange, InspectedChunk),
+    Storing(ChunkRange, InspectedChunk),
+    /// The audit reads the chunk again later.
+    LacksSpace,
+}
+
+/// The result of [`inspect`].
+#[derive(Debug)]
+pub(in crate::log) struct InspectedChunk {
+    /// Its `$erase` operations. The chunk itself has obeyed them since it was sealed.
+    erasures: Vec<Erasure>,
+    /// Its new bytes, unless it obeys the mask already.
+    rewritten: Option<Bytes>,
+    /// The file that obeys the mask.
+    file: ChunkFingerprint,
+    /// Only a chunk with stubs can have had an earlier file.
+    has_stubs: bool,
+}
+
+/// Finds the erasures in a chunk, and applies those of the mask.
+pub(in crate::log) fn inspect(
+    chunk: ChunkRange,
+    owner: MemberId,
+    bytes: &Bytes,
+    mask: &Mask,
+) -> Result<InspectedChunk, Problem> {
+    let (head, blocks) = raftlog_chunk::verify(bytes)?;
+    check_head(&head, owner, chunk)?;
+    let mut erasures = Vec::new();
+    let mut has_stubs = false;
+    let mut has_erased_data = false;
+    for block in blocks {
+        let mut operations = block
+            .expand(bytes.slice(block.extent()))?
+            .collect::<Result<Vec<_>, _>>()?;
+        has_erased_data |= mask.apply(&mut operations);
+        has_stubs |= operations.iter().any(|operation| operation.is_erased);
+        erasures.extend(operations.iter().filter_map(Erasure::of));
+    }
+    let rewritten = if has_erased_data {
+        raftlog_chunk::rewrite(bytes, mask)?
+    } else {
+        None
+    };
+    let file = ChunkFingerprint::of_intact(rewritten.as_ref().unwrap_or(bytes));
+    Ok(InspectedChunk {
+        erasures,
+        rewritten,
+        file,
+        has_stubs,
+    })
+}
+
+impl ErasureAudit {
+    /// A pass must not replace chunks meanwhile, or one would undo the work of the other.
+    pub(super) fn is_within_chunk(&self) -> bool {
+        !matches!(self.step, AuditStep::NextChunk | AuditStep::LacksSpace)
+    }
+
+    pub(super) fn lacks_space(&self) -> bool {
+        matches!(self.step, AuditStep::LacksSpace)
+    }
+
+    /// The disk may have space again.
+    pub(super) fn retry(&mut self) {
+        if self.lacks_space() {
+            self.step = AuditStep::NextChunk;
+        }
+    }
+
+    /// Makes the remaining suspects of this walk obey an erasure.
+    pub(super) fn collect(&mut self, erasure: &Erasure) {
+        if erasure.may_select_in(self.suspects.first, self.suspects.last) {
+            Arc::make_mut(&mut self.mask).add(erasure);
+            self.selectors += erasure.subjects.len() + erasure.prefixes.len() + erasure.indexes.len();
+        }
+    }
+
+    /// The erasures that this walk has found so far.
+    pub(in crate::log) fn mask(&self) -> &Mask {
+        &self.mask
+    }
+
+    fn is_suspect(&self, chunk: ChunkRange) -> bool {
+        chunk.first <= self.suspects.last
+    }
+}
+
+impl Log {
+    /// Whether the files still obey the erasures that were carried out.
+    pub fn audit_status(&self) -> AuditStatus {
+        let is_damage = |problem: &Problem| !matches!(problem, Problem::Outdated | Problem::Remembered);
+        let audit = self.erasures.audit.as_ref();
+        let current = audit.and_then(|audit| self.chunks.row().find(audit.position));
+        let of_current = current.and_then(|chunk| self.chunks.problem_of(chunk.range));
+        if self.chunks.problems_of_erased().chain(of_current).any(is_damage) {
+            AuditStatus::Blocked
+        } else if self.chunks.problems_of_erased().next().is_some() || !self.chunks.manifest.is_complete() {
+            AuditStatus::Running
+        } else if let Some(stray) = self
+            .chunks
+            .stray
+            .filter(|_| self.erasures.last > OperationIndex(0))
+        {
+            AuditStatus::StrayFile(file_of(stray))
+        } else {
+            AuditStatus::Passed
+        }
+    }
+
+    pub(in crate::log) fn tick_audit(&mut self) {
+        if let Some(audit) = &mut self.erasures.audit {
+            audit.ticks += 1;
+            if audit.ticks > HELD_TICKS_MAX {
+                self.chunks.release_reads();
+            }
+        }
+    }
+
+    fn audit(&mut self) -> &mut ErasureAudit {
+        self.erasures
+            .audit
+            .as_mut()
+            .expect("an audit waits for its effects")
+    }
+
+    /// Completes the current chunk of an audit as far as possible.
+    pub(super) fn continue_audited_chunk(&mut self, effects: &mut dyn Effects) {
+        let Some(audit) = &mut self.erasures.audit else {
+            return;
+        };
+        match std::mem::take(&mut audit.step) {
+            AuditStep::ToInspect(chunk, bytes) => {
+                let mask = if audit.is_suspect(chunk) {
+                    Arc::clone(&audit.mask)
+                } else {
+                    Arc::default()
+                };
+                let owner = self.chunks.owner;
+                effects.push(LogEffect::Compress(Compression(Work::Inspect {
+                    chunk,
+                    owner,
+                    bytes,
+                    mask,
+                })));
+                audit.step = AuditStep::Inspecting;
+            }
+            AuditStep::Inspected(chunk, mut inspected) => match inspected.rewritten.take() {
+                Some(data) => {
+                    self.chunks.begin_replacement(chunk);
+                    let file = file_of(chunk);
+                    effects.push(LogEffect::Notice(LogNotice::ErasesAgain {
+                        node: self.config.node,
+                        file,
+                    }));
+                    effects.push(LogEffect::Disk(AUDIT_CHUNK, Op::Replace { file, data }));
+                    audit.step = AuditStep::Storing(chunk, inspected);
+                }
+                None => self.audited(chunk, &inspected),
+            },
+            waiting => audit.step = waiting,
+        }
+    }
+
+    /// Begins an audit that is due, or the next chunk of one.
+    pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn Effects) {
+        self.begin_audit_when_due();
+        while !self.erasures.is_replacing()
+            && let Some(audit) = &mut self.erasures.audit
+            && matches!(audit.step, AuditStep::NextChunk)
+        {
+            let next = self.chunks.row().find(audit.position).map(|chunk| chunk.range);
+            let Some(chunk) = next.filter(|chunk| chunk.last >= audit.suspects.first) else {
+                self.end_walk();
+                continue;
+            };
+            match self.chunks.problem_of(chunk) {
+                None | Some(Problem::Outdated | Problem::Remembered) => {
+                    effects.push(LogEffect::Disk(AUDIT_CHUNK, self.chunks.scan(chunk)));
+                    audit.step = AuditStep::Reading(chunk);
+                }
+                // The chunk may have erasures, so the audit waits until its file is put back.
+                Some(_) => return self.chunks.release_reads(),
+            }
+        }
+    }
+
+    fn begin_audit_when_due(&mut self) {
+        if self.erasures.audit.is_some() {
+            return;
+        }
+        let suspects = if self.chunks.manifest.is_complete() {
+            let Some(outdated) = self.chunks.outdated() else {
+                return;
+            };
+            outdated
+        } else {
+            self.chunks.hold_reads();
+            ChunkRange {
+                first: OperationIndex(1),
+                last: self.erasures.last,
+            }
+        };
+        let sealed = self.sealed.map_or(self.base, |sealed| sealed.last);
+        let mut audit = ErasureAudit {
+            suspects,
+            position: self.erasures.last.max(suspects.last).min(sealed.index),
+            mask: Arc::default(),
+            selectors: 0,
+            next_walk: None,
+            step: AuditStep::NextChunk,
+            ticks: 0,
+        };
+        // A pass has applied these, but they are not sealed yet.
+        for erasure in self.erasures.pending.through(self.erasures.replaced_through()) {
+            audit.collect(erasure);
+        }
+        self.erasures.audit = Some(audit);
+    }
+
+    fn end_walk(&mut self) {
+        let audit = self.audit();
+        if let Some(position) = audit.next_walk.take() {
+            audit.position = position;
+            audit.mask = Arc::default();
+            audit.selectors = 0;
+            return;
+        }
+        self.erasures.audit = None;
+        self.chunks.manifest.complete(self.erasures.replaced_through());
+        self.chunks.release_reads();
+        self.begin_audit_when_due();
+    }
+
+    /// Takes the result of [`AUDIT_CHUNK`]. An error is fatal.
+    pub(in crate::log) fn audit_disk_done(
+        &mut self,
+        result: Result<Outcome, DiskError>,
+    ) -> Result<(), DiskError> {
+        match std::mem::take(&mut self.audit().step) {
+            AuditStep::Reading(chunk) => match data_of(result) {
+                Ok(bytes) => self.audit().step = AuditStep::ToInspect(chunk, bytes),
+                Err(problem) => self.inspected(chunk, Err(problem)),
+            },
+            AuditStep::Storing(chunk, inspected) => {
+                self.chunks
+                    .end_replacement(result.is_ok().then_some(inspected.file.bytes));
+                match result {
+                    Ok(_) => self.audited(chunk, &inspected),
+                    Err(error) if error.kind == DiskErrorKind::Full => {
+                        self.audit().step = AuditStep::LacksSpace;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            _ => unreachable!("an audit waits for the disk"),
+        }
+        Ok(())
+    }
+
+    /// Takes the result of [`inspect`].
+    pub(in crate::log) fn inspected(&mut self, chunk: ChunkRange, result: Result<InspectedChunk, Problem>) {
+        self.audit().step = match result {
+            Ok(inspected) => AuditStep::Inspected(chunk, inspected),
+            Err(problem) => {
+                self.chunks.checked(chunk, Err(problem));
+                AuditStep::NextChunk
+            }
+        };
+    }
+
+    /// The file of this chunk obeys the erasures that the walk has collected.
+    fn audited(&mut self, chunk: ChunkRange, inspected: &InspectedChunk) {
+        let selectors_max = self.config.audit_selectors_max;
+        let audit = self.audit();
+        audit.position = chunk.first - 1;
+        if audit.next_walk.is_some() {
+            return;
+        }
+        for erasure in &inspected.erasures {
+            audit.collect(erasure);
+        }
+        if audit.selectors >= selectors_max {
+            audit.next_walk = Some(audit.position);
+        }
+        if !audit.is_suspect(chunk) {
+            return;
+        }
+        let was_outdated = self.chunks.problem_of(chunk) == Some(&Problem::Outdated);
+        if inspected.has_stubs || was_outdated {
+            self.chunks.manifest.insert(inspected.file);
+        }
+        if was_outdated {
+            self.chunks.checked(chunk, Ok(()));
+        }
+    }
+}

@@ -1,0 +1,677 @@
+//! The log of operations: in memory, on disk, and how much of it is kept.
+
+pub(crate) mod ages;
+pub(crate) mod chain;
+pub(crate) mod chunks;
+pub(crate) mod compaction;
+pub(crate) mod compression;
+pub(crate) mod durable_state;
+pub(crate) mod erasure;
+pub(crate) mod identity;
+pub(crate) mod offline;
+pub(crate) mod reader;
+mod reading;
+pub(crate) mod record;
+pub(crate) mod recovery;
+pub(crate) mod request;
+pub(crate) mod retention;
+mod sealing;
+mod tail;
+pub(crate) mod writing;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_storage::{DiskError, Fatal, OpId, Outcome, Ticket, Wal, WalEvent};
+use raftlog_time::UnixMicros;
+
+use super::config::LogConfig;
+use super::effect::{LogEffect, LogEvent, LogNotice};
+use crate::effect::Effects;
+use chain::TimedPosition;
+use chunks::{Chunks, ScrubSchedule};
+use compaction::Compaction;
+use durable_state::{DurableState, Sealed};
+use erasure::{AUDIT_CHUNK, ERASE_CHUNK, Erasures};
+use reader::Reader;
+use reading::Reading;
+use record::OperationRecord;
+use request::Purpose;
+use retention::Distance;
+use sealing::{STORE_CHUNK, Sealing};
+use tail::LogTail;
+use writing::Writing;
+
+/// The time between two calls of [`Log::check_chunks`].
+pub const CHUNK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
+const UNEXECUTED_SEGMENTS: u64 = 3;
+/// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
+const WAKES_PER_RETRY: u64 = 10;
+
+/// The operations, and how far they are committed, written and compacted. In every state,
+/// `durable base ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
+#[derive(Debug)]
+pub struct Log {
+    config: LogConfig,
+    wal: Wal<OperationRecord>,
+    chunks: Chunks,
+    /// Present once sealing is permitted. Only its end and its promise are current: `chunks` and `erasures` have the rest.
+    sealed: Option<Sealed>,
+    sealing: Sealing,
+    /// See [`sealing`].
+    sealing_debt: usize,
+    erasures: Erasures,
+    /// The last attempt to write a chunk has found the disk full.
+    lacks_space_for_chunk: bool,
+    reading: Reading,
+    wakes: u64,
+    /// Its first position is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
+    tail: LogTail,
+    /// The history may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
+    /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
+    base: OperationPosition,
+    /// The operation after `base` belongs to the same submission.
+    base_continues: bool,
+    /// See [`DurableState::attributes_from`].
+    attributes_from: OperationIndex,
+    /// The last committed operation. It never decreases, and nothing at or below it is replaced.
+    commit: OperationPosition,
+    writing: Writing,
+    compaction: Compaction,
+    /// The write of a snapshot that replaces the log, and the state in it, whose base is above `commit`.
+    /// Meanwhile the log ends at `commit`, and nothing else is written.
+    installing: Option<(Ticket, DurableState)>,
+}
+
+impl Log {
+    fn recovered(
+        config: LogConfig,
+        mut wal: Wal<OperationRecord>,
+        chunks: Chunks,
+        tail: LogTail,
+        state: DurableState,
+        volume_bytes: u64,
+    ) -> Self {
+        // The process may have ended after it wrote the state and before it compacted the log.
+        wal.compact(state.before_segments().index);
+        if state.sealed.is_some() {
+            wal.keep_short(volume_bytes);
+        }
+        if state
+            .sealed
+            .is_some_and(|sealed| sealed.erased_through > OperationIndex(0))
+        {
+            wal.remove_spares();
+        }
+        // The ages are only needed with a limit for them.
+        let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
+        Self {
+            config,
+            wal,
+            chunks,
+            sealed: state.sealed,
+            sealing: Sealing::NotBegun,
+            sealing_debt: 0,
+            erasures: Erasures::default(),
+            lacks_space_for_chunk: false,
+            reading: Reading::default(),
+            wakes: 0,
+            base: state.base,
+            base_continues: state.base_continues,
+            attributes_from: state.attributes_from,
+            commit: state.commit,
+            writing: Writing::new(tail.last().index, state),
+            tail,
+            compaction: Compaction::new(ages.unwrap_or_default(), volume_bytes),
+            installing: None,
+        }
+    }
+
+    /// Asserts the invariants that are documented at the fields. It takes constant time.
+    pub fn assert_invariants(&self) {
+        let compacted = self.wal.compacted_through();
+        let durable_base = self.writing.durable_base().index;
+        let base = self.base.index;
+        let commit = self.commit.index;
+        let last = self.last().index;
+        let sealed = self.sealed.map_or(base, |sealed| sealed.last.index);
+        assert!(
+            [durable_base, base, sealed, commit, last].is_sorted(),
+            "durable base {durable_base} <= base {base} <= sealed {sealed} <= commit {commit} <= last {last}"
+        );
+        assert!(
+            compacted <= self.writing.durable().before_segments().index,
+            "the state on disk covers the compacted operation {compacted}"
+        );
+        assert_eq!(
+            self.tail.first(),
+            self.commit,
+            "positions are kept from the commit index on"
+        );
+        if let Some((_, state)) = &self.installing {
+            let snapshot = state.base.index;
+            assert!(
+                last == commit && commit < snapshot,
+                "last {last} == commit {commit} < snapshot {snapshot}"
+            );
+        }
+        self.writing.assert_invariants(&self.tail);
+    }
+
+    /// The last operation that the log has dropped, or will drop once this base is on disk. So only `first_index` tells
+    /// which operations can be read.
+    pub fn base(&self) -> OperationPosition {
+        self.base
+    }
+
+    /// The last committed operation.
+    pub fn commit(&self) -> OperationPosition {
+        self.commit
+    }
+
+    /// The last operation, committed or not.
+    pub fn last(&self) -> OperationPosition {
+        self.tail.last()
+    }
+
+    /// First index in the log, or the next if the log is empty.
+    pub fn first_index(&self) -> OperationIndex {
+        self.dropped().saturating_add(1)
+    }
+
+    /// The last operation that can no longer be read.
+    pub fn dropped(&self) -> OperationIndex {
+        self.writing.durable_base().index
+    }
+
+    /// The position of an operation at or above the commit index.
+    pub fn position(&self, index: OperationIndex) -> Option<OperationPosition> {
+        self.tail.position(index)
+    }
+
+    /// Like [`Log::position`], with the time.
+    pub fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
+        self.tail.timed_position(index)
+    }
+
+    /// The log's part of the state that belongs on disk. `cluster`, `member`, `executed` and `mark` are placeholders, which the caller
+    /// must replace.
+    pub fn durable_state(&self) -> DurableState {
+        let commit = self.timed_position(self.commit.index);
+        DurableState {
+            cluster: None,
+            member: None,
+            base: self.base,
+            commit: self.commit,
+            executed: self.base,
+            ages: self.compaction.ages.times(),
+            mark: None,
+            attributes_from: self.attributes_from,
+            commit_time: commit.expect("there is always the commit position").time,
+            base_continues: self.base_continues,
+            sealed: self.sealed.map(|sealed| Sealed {
+                unverified: self.chunks.bookmark(),
+                last_erasure: self.erasures.last,
+                erased_through: self.erasures.erased_through,
+                damaged: self
+                    .chunks
+                    .last_damaged()
+                    .map_or(OperationIndex(0), |chunk| chunk.first),
+                ..sealed
+            }),
+        }
+    }
+
+    /// Whether the cluster has feature level 3, or is about to.
+    pub fn knows_attributes(&self) -> bool {
+        self.attributes_from > OperationIndex(0)
+    }
+
+    /// The first operation with attributes; 0 until it is committed.
+    pub fn committed_attributes_from(&self) -> OperationIndex {
+        match self.commit.attributes_hash {
+            0 => OperationIndex(0),
+            _ => self.attributes_from,
+        }
+    }
+
+    /// The node reports the first operation with attributes, or 0. A replicator that starts from a snapshot may never get that operation.
+    pub fn attributes_announced(&mut self, from: OperationIndex) {
+        if from > OperationIndex(0) && self.committed_attributes_from() == OperationIndex(0) {
+            self.attributes_from = from;
+        }
+    }
+
+    /// Size of the operations in memory, in bytes.
+    pub fn cached_bytes(&self) -> usize {
+        self.tail.recent_bytes()
+    }
+
+    /// The segments on disk.
+    pub fn wal(&self) -> &Wal<OperationRecord> {
+        &self.wal
+    }
+
+    /// The size of all chunks.
+    pub fn chunk_bytes(&self) -> u64 {
+        self.chunks.row().bytes()
+    }
+
+    /// The size of the chunks and segments that the start has skipped, and that are not checked yet.
+    pub fn unverified_bytes(&self) -> u64 {
+        self.wal.unverified_bytes() + self.chunks.unverified_bytes()
+    }
+
+    /// Whether a segment or a chunk waits for free space.
+    pub fn is_disk_full(&self) -> bool {
+        self.writing.is_disk_full() || self.chunks_lack_space()
+    }
+
+    fn chunks_lack_space(&self) -> bool {
+        self.lacks_space_for_chunk || self.chunks.manifest.lacks_space() || self.erasures.audit_lacks_space()
+    }
+
+    /// The scrubs of this process.
+    pub fn scrubs(&self) -> ScrubSchedule {
+        self.chunks.scrubs
+    }
+
+    /// Asks for a scrub that begins after this call.
+    pub fn request_scrub(&mut self) {
+        self.chunks.request_scrub();
+    }
+
+    /// Compares the lengths of all files with those that erasures have left.
+    pub fn list_chunks(&mut self) {
+        self.chunks.list();
+    }
+
+    /// Whether [`Log::audit_status`] may still lack the result of [`Log::list_chunks`].
+    pub fn is_listing_chunks(&self) -> bool {
+        self.chunks.is_listing()
+    }
+
+    /// Looks for chunks whose files have changed. Call it every [`CHUNK_CHECK_INTERVAL`].
+    pub fn check_chunks(&mut self, now: UnixMicros) {
+        self.chunks.tick(now, self.config.scrub_interval);
+        self.tick_audit();
+    }
+
+    /// How much is on disk.
+    pub fn writing(&self) -> &Writing {
+        &self.writing
+    }
+
+    /// How much is kept.
+    pub fn compaction(&self) -> &Compaction {
+        &self.compaction
+    }
+
+    /// How near an operation is to the first retention limit that it will reach, from 0 to 1. If only other members have it, this
+    /// estimates it by its `age`, and by the size of the operations here.
+    pub fn retention_used(&self, index: OperationIndex, age: Duration) -> f64 {
+        if self.retains_all() {
+            return 0.0;
+        }
+        let first = self.first_index();
+        let commit = self.commit.index;
+        let operations = commit.since(index);
+        let distance = Distance {
+            operations,
+            bytes: operations.saturating_mul(self.wal.bytes_per_record_from(index.max(first))),
+            age: if index < first {
+                age
+            } else {
+                self.compaction.ages.age_of(index)
+            },
+        };
+        let size = self
+            .compaction
+            .log_size(&self.config, commit, self.writing.is_disk_full());
+        self.config.retention.used(&size, distance)
+    }
+
+    /// A view that cannot change the log.
+    pub fn reader(&mut self) -> Reader<'_> {
+        Reader(self)
+    }
+
+    /// Whether a snapshot is being written that replaces the log.
+    pub fn is_installing(&self) -> bool {
+        self.installing.is_some()
+    }
+
+    /// Whether the disk and sealing keep up, so that more operations may be appended.
+    pub fn has_room(&self) -> bool {
+        let waiting_bytes = self.writing.unpersisted_bytes().max(self.sealing_debt());
+        waiting_bytes < self.config.unpersisted_bytes_max && !self.is_installing()
+    }
+
+    /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
+    pub fn has_too_much_after(&self, executed: OperationIndex) -> bool {
+        let segment = self.wal.segment_bytes();
+        let bytes_max = self
+            .config
+            .unexecuted_bytes_max
+            .unwrap_or(UNEXECUTED_SEGMENTS * segment);
+        !self.retains_all() && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
+    }
+
+    /// Adds the operation after the last. The caller has checked that it continues the log.
+    pub fn append(&mut self, operation: Operation) {
+        if operation.attributes.is_none() && operation.index >= self.attributes_from {
+            // The entry that raised the feature level was truncated, if there was one.
+            self.attributes_from = OperationIndex(0);
+        } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
+            self.attributes_from = operation.index;
+        }
+        self.writing.took(&operation);
+        self.erasures.pending.note(&operation);
+        if self.is_sealing() {
+            self.sealing_debt += operation.weight();
+        }
+        self.tail.push(operation);
+    }
+
+    /// Truncates the log from `from` on, which must be above the commit index.
+    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn Effects) {
+        if from > self.last().index {
+            return;
+        }
+        let dropped = self.tail.truncate(from);
+        self.writing.truncated(from, &dropped);
+        self.erasures.pending.truncate(from);
+        effects.push(LogEffect::Notice(LogNotice::Cut {
+            node: self.config.node,
+            from,
+        }));
+    }
+
+    /// Advances the commit index to an operation in the log. The positions before it stay known until
+    /// [`Log::finish_commit`], which spares execution a read from disk.
+    pub fn commit_to(&mut self, index: OperationIndex) {
+        assert!(index > self.commit.index, "the commit index never decreases");
+        self.commit = self
+            .position(index)
+            .expect("the log holds the operations that both logs share");
+        self.commit_erasures();
+    }
+
+    /// Forgets the positions before the commit index, and reports that index.
+    pub fn finish_commit(&mut self, effects: &mut dyn Effects) {
+        self.tail.forget_positions_below(self.commit.index);
+        effects.push(LogEffect::Committed {
+            commit: self.commit.index,
+            total: self.last().index,
+        });
+    }
+
+    /// Whether the operations or `state` differ from the last write.
+    fn has_to_write(&self, state: &DurableState) -> bool {
+        !self.is_installing() && self.writing.is_behind(self.last().index, state)
+    }
+
+    /// Whether all operations and `state` are on disk.
+    pub fn is_written(&self, state: &DurableState) -> bool {
+        !self.has_to_write(state) && self.writing.is_idle() && !self.is_installing()
+    }
+
+    /// Writes the operations and `state`, if anything has changed.
+    pub fn write(&mut self, state: &DurableState) {
+        if self.has_to_write(state) {
+            self.writing.write(&mut self.wal, &self.tail, state.clone());
+        }
+    }
+
+    /// Writes at once if that is urgent or enough is waiting. Otherwise asks to be woken later.
+    pub fn write_when_due(&mut self, state: &DurableState, is_urgent: bool, effects: &mut dyn Effects) {
+        // The next chunk waits for the state with the previous one.
+        let delays_sealing = matches!(self.sealing, Sealing::ToStore(_)) && self.writing.is_idle();
+        if is_urgent || delays_sealing || self.writing.unwritten_bytes() >= self.config.write_bytes {
+            self.write(state);
+        }
+        if self.writing.is_disk_full() {
+            self.writing.wake_in(self.config.full_disk_delay, effects);
+        } else if self.has_to_write(state) || self.chunks_lack_space() || !self.reading.stalled.is_empty() {
+            self.writing.wake_in(self.config.write_delay, effects);
+        }
+    }
+
+    /// Asks to be woken when a delayed write is due, or the next attempt on a full disk. The caller uses the timer of the log for
+    /// writes of its own, so `is_disk_full` says whether those have found the disk full.
+    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn Effects) {
+        let delay = if is_disk_full {
+            self.config.full_disk_delay
+        } else {
+            self.config.write_delay
+        };
+        self.writing.wake_in(delay, effects);
+    }
+
+    /// Notes that the delay that the log has asked for has passed. If the disk is full, the write is tried again.
+    pub fn woken(&mut self) -> Vec<LogEvent> {
+        self.writing.woken();
+        self.wakes += 1;
+        let mut events = Vec::new();
+        // On a full disk, the wake-ups are already rare.
+        if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
+            self.sealing.retry();
+            self.erasures.retry();
+            self.chunks.manifest.retry();
+            self.repeat_stalled_reads(&mut events);
+        }
+        if self.writing.is_disk_full()
+            && let Some(event) = self.wal.retry()
+        {
+            events.extend(self.wal_event(event));
+        }
+        events
+    }
+
+    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk. Those that sealing owes stay too, so
+    /// that it need not read them back.
+    pub fn evict(&mut self) {
+        self.tail.evict(
+            self.config.cache_bytes + self.sealing_debt(),
+            self.writing.persisted(),
+        );
+    }
+
+    /// Returns the disk operations that earlier calls have queued.
+    pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
+        // A start has to find every pending erasure.
+        if self.config.retain_all && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
+            self.wal.checkpoint(self.writing.durable_commit());
+        }
+        self.wal.verify_in_background();
+        while let Some((id, op)) = self.wal.next_op() {
+            effects.push(LogEffect::Disk(id, op));
+        }
+        self.chunks.store_manifest_when_due();
+        for (id, op) in std::mem::take(&mut self.chunks.ops) {
+            effects.push(LogEffect::Disk(id, op));
+        }
+        for damaged in std::mem::take(&mut self.chunks.findings) {
+            effects.push(LogEffect::Notice(LogNotice::Damaged {
+                node: self.config.node,
+                damaged,
+            }));
+        }
+    }
+
+    /// Takes the result of a disk operation.
+    pub fn disk_done(
+        &mut self,
+        id: OpId,
+        outcome: Result<Outcome, DiskError>,
+    ) -> Result<Vec<LogEvent>, Fatal> {
+        if id == STORE_CHUNK {
+            self.chunk_stored(outcome)?;
+            return Ok(Vec::new());
+        }
+        if id == ERASE_CHUNK {
+            self.erasure_disk_done(outcome)?;
+            return Ok(Vec::new());
+        }
+        if id == AUDIT_CHUNK {
+            self.audit_disk_done(outcome)?;
+            return Ok(Vec::new());
+        }
+        if self.chunks.awaits(id) {
+            if let Ok(Outcome::Files(files)) = &outcome
+                && self.erasures.erased_through > OperationIndex(0)
+            {
+                self.wal.remove_restored(files);
+            }
+            let finished = self.chunks.complete(id, outcome)?;
+            return Ok(Vec::from_iter(
+                finished.and_then(|finished| self.finish_read(finished)),
+            ));
+        }
+        let events = self.wal.complete(id, outcome)?.into_iter();
+        Ok(events.filter_map(|event| self.wal_event(event)).collect())
+    }
+
+    fn wal_event(&mut self, event: WalEvent<OperationRecord>) -> Option<LogEvent> {
+        match event {
+            WalEvent::Persisted(ticket) => Some(LogEvent::Persisted(ticket)),
+            WalEvent::Read { id, records } => self.segment_read(id, records),
+            WalEvent::Full(is_full) => Some(LogEvent::Full(is_full)),
+            // The repair was requested at the start, and nothing waits for it.
+            WalEvent::Repaired => None,
+        }
+    }
+
+    /// The disk is full, or has free space again.
+    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn Effects) {
+        self.writing.set_disk_full(full);
+        effects.push(LogEffect::Notice(LogNotice::DiskFull {
+            node: self.config.node,
+            full,
+        }));
+    }
+
+    /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
+    pub fn persisted(&mut self, ticket: Ticket, effects: &mut dyn Effects) -> Option<OperationPosition> {
+        let node = self.config.node;
+        let dropped_before = self.dropped();
+        self.writing.written(ticket, &self.tail);
+        self.remove_needless_files();
+        if self.dropped() > dropped_before {
+            let first = self.first_index();
+            effects.push(LogEffect::Notice(LogNotice::Compacted { node, first }));
+        }
+
+        let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
+        let position = state.base;
+        let index = state.base.index;
+        self.compaction.ages.begin_anew();
+        self.tail = LogTail::at(position);
+        self.commit = position;
+        self.move_base(position);
+        self.base_continues = false;
+        self.writing.restored(state);
+        self.remove_needless_files();
+        effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
+        self.finish_commit(effects);
+        Some(position)
+    }
+
+    /// Drops the segments and chunks that the state on disk does without.
+    fn remove_needless_files(&mut self) {
+        let before_segments = self.writing.durable().before_segments().index;
+        if before_segments > self.wal.compacted_through() {
+            self.wal.compact(before_segments);
+        }
+        self.forget_erasures_through(before_segments);
+        self.chunks.drop_through(self.dropped());
+    }
+
+    fn move_base(&mut self, base: OperationPosition) {
+        self.base = base;
+        if let Some(sealed) = &mut self.sealed
+            && sealed.last.index < base.index
+        {
+            sealed.last = base;
+        }
+    }
+
+    /// Begins to replace the log by a snapshot at `position`, which is above the commit index. `state` is the current state, of which
+    /// the cluster, the member and `attributes_from` are kept. The log is replaced only when `persisted` returns the position.
+    pub fn install(&mut self, position: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
+        self.truncate(self.commit.index + 1, effects);
+        let state = DurableState {
+            base: position,
+            commit: position,
+            executed: position,
+            ages: Arc::default(),
+            mark: state.mark.map(|_| position),
+            commit_time: UnixMicros(0),
+            base_continues: false,
+            sealed: state.sealed.map(|sealed| Sealed {
+                last: position,
+                ..sealed
+            }),
+            ..*state
+        };
+        let ticket = self.writing.write_state(&mut self.wal, &state);
+        self.installing = Some((ticket, state));
+    }
+
+    /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
+    pub fn tick(&mut self, unix_millis: u64) {
+        if let Some(age) = self.config.retention.age {
+            let dropped = self.dropped();
+            let commit = self.commit.index;
+            self.compaction.ages.tick(unix_millis, age, dropped, commit);
+        }
+    }
+
+    /// Takes the free space of the volume.
+    pub fn free_space_changed(&mut self, free_bytes: u64) {
+        self.compaction
+            .free_space_changed(self.wal.used_bytes() + self.chunk_bytes(), free_bytes);
+    }
+
+    /// The node has snapshots on disk, and needs no operation up to `index` from here.
+    pub fn snapshot_kept(&mut self, index: OperationIndex) {
+        self.compaction.kept = index;
+    }
+
+    /// Drops whole chunks and segments that the node does not need, up to `executed`, which no replicator will execute
+    /// again.
+    pub fn compact_when_due(&mut self, executed: OperationIndex) {
+        if self.retains_all() || self.base.index > self.dropped() {
+            return;
+        }
+        let commit = self.commit.index;
+        let disk_full = self.writing.is_disk_full();
+        let due = self.compaction.begin(
+            &mut self.wal,
+            &self.chunks,
+            &self.config,
+            executed,
+            commit,
+            disk_full,
+        );
+        if let Some(through) = due
+            && let Some(operations) = self.reader().read_one(Purpose::Compaction, through)
+        {
+            self.base_read_back(&operations, executed);
+        }
+    }
+
+    /// Takes the operation that a compaction has read, and makes it the new base. There is none if a snapshot was restored meanwhile. It
+    /// is ignored if it is above `executed`, which happens if the executor has lost state meanwhile.
+    pub fn base_read_back(&mut self, operations: &[Operation], executed: OperationIndex) {
+        self.compaction.read_back();
+        let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
+        if let Some(operation) = operations.first().filter(is_needless) {
+            self.move_base(operation.position());
+            self.base_continues = !operation.ends_submission();
+        }
+    }
+}

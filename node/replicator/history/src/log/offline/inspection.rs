@@ -1,0 +1,117 @@
+//! Reads the directory of a replicator without changing it.
+
+use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
+use raftlog_storage::identity::Identity;
+use raftlog_storage::{Disk, DiskError, Op, Outcome};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+
+use super::OfflineError;
+use crate::config::LogConfig;
+use crate::log::chain::TimedPosition;
+use crate::log::chunks::{Chunks, head_of};
+use crate::log::durable_state::DurableState;
+use crate::log::{Log, recovery};
+
+/// Leaves out all changes, such as those with which a start tidies up after a crash.
+pub(super) struct Unchanged<'a>(&'a mut dyn Disk);
+
+impl Disk for Unchanged<'_> {
+    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+        match op {
+            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => self.0.execute(op),
+            _ => Ok(Outcome::Done),
+        }
+    }
+
+    fn directory(&self) -> String {
+        self.0.directory()
+    }
+}
+
+/// The committed operations of a replicator that does not run.
+pub struct OfflineHistory<'a> {
+    pub(super) disk: Unchanged<'a>,
+    pub(super) log: Log,
+    pub(super) state: DurableState,
+    /// The replicator's node.
+    pub node: NodeNumber,
+    /// The cluster of the operations.
+    pub cluster: ClusterId,
+}
+
+impl<'a> OfflineHistory<'a> {
+    /// Checks all segments, but no chunks. Returns `None` if the directory belongs to no cluster.
+    pub fn open(disk: &'a mut dyn Disk) -> Result<Option<Self>, OfflineError> {
+        let mut disk = Unchanged(disk);
+        // A directory without an identity is opened too, so that other files in it are an error. Any node and any ID will do for that.
+        let node = Identity::load(&mut disk)?.map_or(1, |identity| identity.node);
+        let random = &mut SmallRng::seed_from_u64(0);
+        let (pairing, mut log, state) = recovery::open(&LogConfig::new(node), &mut disk, random)?;
+        // Without its first read, the verification of the chunks never begins.
+        log.chunks.ops.clear();
+        Ok(pairing.cluster().map(|cluster| Self {
+            disk,
+            log,
+            state,
+            node,
+            cluster,
+        }))
+    }
+
+    /// The history begins after this operation.
+    pub fn base(&self) -> OperationIndex {
+        self.state.base.index
+    }
+
+    /// The last committed operation.
+    pub fn commit(&self) -> OperationIndex {
+        self.state.commit.index
+    }
+
+    /// Reads all chunks, and returns those that are damaged or missing, the oldest first.
+    pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineError> {
+        if let Some(sealed) = &mut self.state.sealed {
+            sealed.unverified = OperationPosition::default();
+        }
+        self.log.chunks = Chunks::open(&mut self.disk, self.log.owner(), &self.state)?;
+        self.log.run_now(&mut self.disk)?;
+        let findings = self.log.chunks.findings.iter();
+        let mut damaged: Vec<_> = findings.map(|finding| finding.chunk).collect();
+        damaged.sort_unstable();
+        Ok(damaged)
+    }
+
+    /// The position of an operation; `None` if it is outside the history, or if damage hides it.
+    pub fn position(&mut self, index: OperationIndex) -> Result<Option<TimedPosition>, OfflineError> {
+        if let Some(operation) = self.read_intact(index, index)?.first() {
+            return Ok(Some(TimedPosition::of(operation)));
+        }
+        let recorded = [self.state.base, self.state.before_segments()];
+        let mut known = recorded.into_iter().chain(self.start_of_chunk_after(index));
+        Ok(known.find(|known| known.index == index).map(TimedPosition::from))
+    }
+
+    /// Some operations from `first` up to `last`; none if `first` is outside the history, or if the read meets damage.
+    pub(super) fn read_intact(
+        &mut self,
+        first: OperationIndex,
+        last: OperationIndex,
+    ) -> Result<Vec<Operation>, OfflineError> {
+        let last = last.min(self.commit());
+        if first <= self.base() || first > last {
+            return Ok(Vec::new());
+        }
+        match self.log.read_range_now(&mut self.disk, first, last) {
+            Err(OfflineError::Damaged(_)) => Ok(Vec::new()),
+            read => read,
+        }
+    }
+
+    fn start_of_chunk_after(&mut self, index: OperationIndex) -> Option<OperationPosition> {
+        let chunk = self.log.chunks.row().find(index.checked_add(1)?)?;
+        let head = head_of(&mut self.disk, chunk.range)?;
+        (head.owner == self.log.owner().get()).then_some(head.before)
+    }
+}

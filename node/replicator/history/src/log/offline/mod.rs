@@ -1,0 +1,249 @@
+//! Reads and writes the directory of a replicator that does not run, for restores and recoveries. Every call waits for the disk.
+
+mod inspection;
+mod shared;
+
+use raftlog_chunk::{Block, ChunkBuilder, Damage};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_storage::identity::{Binary, Identity};
+use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions, retain_all};
+use raftlog_time::UnixMicros;
+use thiserror::Error;
+
+use super::Log;
+use super::chain::TimedPosition;
+use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
+use super::compression::NewChunk;
+use super::durable_state::{DurableState, Sealed};
+use super::record::OperationRecord;
+use super::request::{Purpose, Read};
+use crate::effect::LogEvent;
+pub use inspection::OfflineHistory;
+pub use shared::{Executions, Fork, Kept, keep_shared};
+
+/// [`Log::read_now`] returns about this many bytes at most.
+const READ_BYTES: usize = 1 << 20;
+
+/// Why a directory cannot be read or written.
+#[derive(Debug, Error)]
+#[expect(missing_docs, reason = "the texts describe the variants")]
+pub enum OfflineError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error(transparent)]
+    Fatal(#[from] Fatal),
+    #[error(transparent)]
+    Damaged(#[from] DamagedChunk),
+    #[error("cannot write a chunk, because {0}: check the source of the operations")]
+    Unsealable(#[from] Damage),
+}
+
+impl Log {
+    /// The chunks, the oldest first.
+    pub fn chunks(&self) -> impl Iterator<Item = StoredChunk> {
+        self.chunks.row().iter()
+    }
+
+    /// The ID of the directory, which each of its chunks names.
+    pub fn owner(&self) -> MemberId {
+        self.chunks.owner
+    }
+
+    /// Some committed operations from `first` on; none if the log lacks it. Only for a log that was just opened. The first call verifies
+    /// the chunks.
+    pub fn read_now(
+        &mut self,
+        disk: &mut dyn Disk,
+        first: OperationIndex,
+    ) -> Result<Vec<Operation>, OfflineError> {
+        self.read_range_now(disk, first, self.commit.index)
+    }
+
+    fn read_range_now(
+        &mut self,
+        disk: &mut dyn Disk,
+        first: OperationIndex,
+        last: OperationIndex,
+    ) -> Result<Vec<Operation>, OfflineError> {
+        let read = Read {
+            purpose: Some(Purpose::Fetch(1)),
+            first,
+            last,
+            bytes_max: READ_BYTES,
+        };
+        self.run_now(disk)?;
+        match self.read(read) {
+            Some(operations) => Ok(operations),
+            None => self.run_now(disk),
+        }
+    }
+
+    /// Executes all pending operations, and returns the result of a read among them.
+    fn run_now(&mut self, disk: &mut dyn Disk) -> Result<Vec<Operation>, OfflineError> {
+        let mut found = Vec::new();
+        while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
+            for event in self.disk_done(id, disk.execute(&op))? {
+                match event {
+                    LogEvent::Read(_, operations) => found = operations,
+                    LogEvent::FetchFailed(_, damaged) => return Err(damaged.into()),
+                    LogEvent::Persisted(_) | LogEvent::Full(_) => {}
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Writes a directory in which all operations are sealed, so they must obey the erasures among them. No replicator starts from its chunks
+/// until it is finished.
+#[derive(Debug)]
+pub struct DirectoryWriter {
+    owner: MemberId,
+    base: OperationPosition,
+    executed: OperationPosition,
+    builder: ChunkBuilder,
+    attributes_from: OperationIndex,
+    last_time: UnixMicros,
+    last_erasure: OperationIndex,
+}
+
+impl DirectoryWriter {
+    /// For an empty directory with the ID `owner`, whose history begins after `base`.
+    pub fn new(owner: MemberId, base: OperationPosition) -> Self {
+        Self {
+            owner,
+            base,
+            executed: base,
+            builder: ChunkBuilder::after(base),
+            attributes_from: OperationIndex(0),
+            last_time: UnixMicros(0),
+            last_erasure: OperationIndex(0),
+        }
+    }
+
+    /// Adds the next operation.
+    pub fn push(&mut self, disk: &mut dyn Disk, operation: Operation) -> Result<(), OfflineError> {
+        if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
+            self.attributes_from = operation.index;
+        }
+        self.last_time = TimedPosition::of(&operation).time;
+        if Erasure::of(&operation).is_some() {
+            self.last_erasure = operation.index;
+        }
+        self.builder.push(operation)?;
+        self.store_if_full(disk)
+    }
+
+    /// Adds the next `operations` as a block of another chunk, which is known to expand to them.
+    pub fn push_block(
+        &mut self,
+        disk: &mut dyn Disk,
+        operations: &[Operation],
+        block: Block,
+        stored: &[u8],
+    ) -> Result<(), OfflineError> {
+        if block.before.attributes_hash == 0
+            && let Some(first) = operations.iter().find(|it| it.attributes.is_some())
+        {
+            self.attributes_from = first.index;
+        }
+        if let Some(last) = operations.last() {
+            self.last_time = TimedPosition::of(last).time;
+        }
+        if let Some(erasure) = operations.iter().rfind(|it| Erasure::of(it).is_some()) {
+            self.last_erasure = erasure.index;
+        }
+        self.builder.end_block()?;
+        self.store_if_full(disk)?;
+        self.builder.push_block(block, stored);
+        self.store_if_full(disk)
+    }
+
+    /// The position that the next operation follows.
+    pub fn last(&self) -> OperationPosition {
+        self.builder.last()
+    }
+
+    /// The operations so far count as executed. Without this call, the replicator executes them all.
+    pub fn count_as_executed(&mut self) {
+        self.executed = self.last();
+    }
+
+    fn store_if_full(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineError> {
+        if self.builder.is_full() {
+            self.store_chunk(disk)?;
+        }
+        Ok(())
+    }
+
+    /// Completes the directory for the replicator of that node. It has promised to keep all operations.
+    pub fn finish(
+        self,
+        disk: &mut dyn Disk,
+        node: NodeNumber,
+        cluster: ClusterId,
+    ) -> Result<(), OfflineError> {
+        retain_all::remember(disk)?;
+        if self.last_erasure > OperationIndex(0) {
+            disk.execute(&ErasureManifest::store_empty(self.owner, self.last_erasure))?;
+        }
+        let state = self.state(cluster);
+        self.finish_with(disk, node, &state)
+    }
+
+    fn state(&self, cluster: ClusterId) -> DurableState {
+        let last = self.builder.last();
+        DurableState {
+            cluster: Some(cluster),
+            base: self.base,
+            commit: last,
+            executed: self.executed,
+            attributes_from: self.attributes_from,
+            commit_time: self.last_time,
+            sealed: Some(Sealed {
+                is_promised: true,
+                last_erasure: self.last_erasure,
+                erased_through: self.last_erasure,
+                ..Sealed::through(last)
+            }),
+            ..DurableState::default()
+        }
+    }
+
+    fn finish_with(
+        mut self,
+        disk: &mut dyn Disk,
+        node: NodeNumber,
+        state: &DurableState,
+    ) -> Result<(), OfflineError> {
+        if !self.builder.is_empty() {
+            self.store_chunk(disk)?;
+        }
+        let (mut wal, _) =
+            Wal::<OperationRecord>::open(disk, WalOptions::new(self.owner.get()), &mut |_| Ok(()))?;
+        wal.append(Append {
+            state: Some(state.encode()),
+            ..Append::default()
+        });
+        while let Some((id, op)) = wal.next_op() {
+            wal.complete(id, Ok(disk.execute(&op)?))?;
+        }
+        let identity = Identity {
+            cluster: state.cluster,
+            ..Identity::new(Binary::Replicator, node, self.owner)
+        };
+        disk.execute(&identity.store())?;
+        Ok(())
+    }
+
+    fn store_chunk(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineError> {
+        let next = ChunkBuilder::after(self.builder.last());
+        let chunk = NewChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
+        disk.execute(&chunk.store())?;
+        Ok(())
+    }
+}

@@ -1,0 +1,208 @@
+//! After a recovery, a replicator may have committed operations that the new cluster lacks. It continues in a new directory with the
+//! operations that both clusters share, because its node may have no copy of them.
+//!
+//! The old directory never changes, and the new one counts only once it has an identity file. So a crash costs nothing but time.
+//!
+//! The new directory obeys all erasures that the old one has committed, also those after the fork.
+
+use raftlog_chunk::ChunkBuilder;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::{ChunkRange, OperationPosition};
+use raftlog_storage::identity::Identity;
+use raftlog_storage::{Disk, FileName, Op, Outcome};
+
+use super::{DirectoryWriter, OfflineError, OfflineHistory};
+use crate::log::chain::TimedPosition;
+use crate::log::chunks::file_of;
+use crate::log::durable_state::{DurableState, Sealed};
+
+/// The point at which a recovered cluster leaves the history of a replicator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fork {
+    /// The recovered cluster.
+    pub cluster: ClusterId,
+    /// The last operation to keep.
+    pub index: OperationIndex,
+    /// The running hash that the recovered cluster has there.
+    pub running_hash: u64,
+}
+
+/// Whether the shared operations still count as executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Executions {
+    /// The executor continues after those that it has executed.
+    Kept,
+    /// The executor begins anew, because its state or its parked operations may include lost operations.
+    Repeated,
+}
+
+/// The result of [`keep_shared`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kept {
+    /// The new directory has the history up to this operation.
+    Through(OperationIndex),
+    /// The history begins after the fork, or has another hash there.
+    Nothing,
+    /// The new directory was already complete.
+    Already,
+}
+
+/// Fills `new` with the operations of `old` up to the fork. `new` is empty, or as an interrupted call has left it. `link` gives a file of
+/// `old` the same name in `new`, so that it takes no further space. If it returns false, the file is copied.
+///
+/// Damaged chunks before the fork stay damaged. Damage in the chunk with the fork ends the new history early.
+pub fn keep_shared(
+    old: &mut dyn Disk,
+    new: &mut dyn Disk,
+    fork: Fork,
+    executions: Executions,
+    link: &mut dyn FnMut(FileName) -> bool,
+) -> Result<Kept, OfflineError> {
+    if Identity::load(new)?.is_some() {
+        return Ok(Kept::Already);
+    }
+    let Some(mut old) = OfflineHistory::open(old)?.filter(|old| old.base() < fork.index) else {
+        return Ok(Kept::Nothing);
+    };
+    let cluster = match old.position(fork.index)? {
+        Some(found) if found.position.running_hash == fork.running_hash => fork.cluster,
+        Some(_) => return Ok(Kept::Nothing),
+        // The new history ends before the fork. The node compares it with its own log, as for any replicator of the old cluster.
+        None => old.cluster,
+    };
+    remove_chunks(new)?;
+    let mut writer = take_whole_chunks(&mut old, new, fork.index, link)?;
+    loop {
+        let operations = old.read_intact(writer.builder.last().index + 1, fork.index)?;
+        if operations.is_empty() {
+            break;
+        }
+        for operation in operations {
+            writer.push(new, operation)?;
+        }
+    }
+    let state = continued(&old.state, writer.state(cluster), executions);
+    writer.finish_with(new, old.node, &state)?;
+    Ok(Kept::Through(state.commit.index))
+}
+
+/// Removes the chunks of an interrupted call. Writing over a link would change the old directory.
+fn remove_chunks(disk: &mut dyn Disk) -> Result<(), OfflineError> {
+    let Outcome::Files(files) = disk.execute(&Op::List)? else {
+        unreachable!("a listing returns files");
+    };
+    for (first, last) in files.iter().filter_map(|file| FileName::parse_chunk(&file.name)) {
+        let file = FileName::chunk(first, last);
+        disk.execute(&Op::Remove { file })?;
+    }
+    Ok(())
+}
+
+/// Returns a writer that continues after the chunks which end at or before `through`.
+fn take_whole_chunks(
+    old: &mut OfflineHistory<'_>,
+    new: &mut dyn Disk,
+    through: OperationIndex,
+    link: &mut dyn FnMut(FileName) -> bool,
+) -> Result<DirectoryWriter, OfflineError> {
+    let mut chunks: Vec<_> = old.log.chunks().collect();
+    chunks.retain(|chunk| chunk.range.last <= through);
+    let mut end = TimedPosition::from(old.state.base);
+    while let Some(last) = chunks.last() {
+        if let Some(position) = old.position(last.range.last)? {
+            end = position;
+            break;
+        }
+        chunks.pop();
+    }
+    for chunk in chunks.iter().filter(|chunk| chunk.bytes > 0) {
+        take_chunk(old, new, chunk.range, link)?;
+    }
+    Ok(DirectoryWriter {
+        builder: ChunkBuilder::after(end.position),
+        last_time: end.time,
+        last_erasure: last_erasure(old, end.position.index)?,
+        ..DirectoryWriter::new(old.log.owner(), old.state.base)
+    })
+}
+
+fn take_chunk(
+    old: &mut OfflineHistory<'_>,
+    new: &mut dyn Disk,
+    chunk: ChunkRange,
+    link: &mut dyn FnMut(FileName) -> bool,
+) -> Result<(), OfflineError> {
+    let file = file_of(chunk);
+    let pending = &old.log.erasures.pending;
+    let may_change = pending
+        .through(OperationIndex::MAX)
+        .any(|erasure| erasure.may_select_in(chunk.first, chunk.last));
+    if !may_change && link(file) {
+        return Ok(());
+    }
+    let read = Op::Read {
+        file,
+        offset: 0,
+        length: old.log.chunks.length_of(chunk),
+    };
+    let Outcome::Data(mut head) = old.disk.execute(&read)? else {
+        unreachable!("a read returns data");
+    };
+    if may_change {
+        match raftlog_chunk::rewrite(&head, pending.mask()) {
+            Ok(Some(rewritten)) => head = rewritten,
+            Ok(None) if link(file) => return Ok(()),
+            Ok(None) => {}
+            // It may have erased data, so it stays behind, and counts as missing.
+            Err(_) => return Ok(()),
+        }
+    }
+    let length = head.len() as u64;
+    new.execute(&Op::Create { file, head, length })?;
+    Ok(())
+}
+
+/// The last erasure up to the end of a chunk, or 0. If there is a later one, the chunks have to be read, the newest first.
+fn last_erasure(
+    old: &mut OfflineHistory<'_>,
+    through: OperationIndex,
+) -> Result<OperationIndex, OfflineError> {
+    if old.log.erasures.last <= through {
+        return Ok(old.log.erasures.last);
+    }
+    let mut chunks: Vec<_> = old.log.chunks().map(|chunk| chunk.range).collect();
+    chunks.retain(|chunk| chunk.last <= through);
+    let mut found = None;
+    while found.is_none()
+        && let Some(ChunkRange { mut first, last }) = chunks.pop()
+    {
+        loop {
+            let operations = old.read_intact(first, last)?;
+            let Some(end) = operations.last() else { break };
+            first = end.index + 1;
+            let erasure = operations.iter().rfind(|it| Erasure::of(it).is_some());
+            found = erasure.map(|erasure| erasure.index).or(found);
+        }
+    }
+    Ok(found.unwrap_or_default())
+}
+
+/// The state of a new directory, with those parts of the old state that still hold.
+fn continued(old: &DurableState, mut new: DurableState, executions: Executions) -> DurableState {
+    let last = new.commit;
+    new.base_continues = old.base_continues;
+    new.sealed = new.sealed.map(|sealed| Sealed {
+        is_promised: old.is_promised(),
+        ..sealed
+    });
+    if last.attributes_hash != 0 {
+        new.attributes_from = old.attributes_from;
+    }
+    if executions == Executions::Kept {
+        let shared = |position: OperationPosition| std::cmp::min_by_key(position, last, |at| at.index);
+        new.mark = old.mark.map(shared);
+        new.executed = shared(old.executed);
+    }
+    new
+}

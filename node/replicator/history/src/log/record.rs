@@ -1,0 +1,90 @@
+//! The format of an operation on disk.
+
+use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{InvalidRecord, Operation};
+use raftlog_storage::Record;
+
+/// An operation in the write-ahead log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OperationRecord(pub Operation);
+
+impl Record for OperationRecord {
+    type Index = OperationIndex;
+    type Error = InvalidRecord;
+
+    fn index(&self) -> OperationIndex {
+        self.0.index
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn bytes_hint(&self) -> usize {
+        self.0.weight()
+    }
+
+    fn decode(from: Bytes) -> Result<Self, InvalidRecord> {
+        Operation::decode(from).map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_application::attributes::Attributes;
+    use raftlog_application::attributes::{Envelope, Submitter};
+    use raftlog_raft::ids::Term;
+    use raftlog_time::UnixMicros;
+
+    use super::*;
+
+    #[test]
+    fn an_operation_survives_a_round_trip() {
+        let record = OperationRecord(Operation {
+            index: OperationIndex(7),
+            term: Term(3),
+            running_hash: 99,
+            data: Bytes::from_static(b"\0x\xff"),
+            attributes: None,
+            is_erased: false,
+        });
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        let released = [&[7, 3, 99].map(u64::to_le_bytes).concat()[..], b"\0x\xff"].concat();
+        assert_eq!(bytes, released);
+        assert_eq!(OperationRecord::decode(bytes.into()).as_ref(), Ok(&record));
+
+        let attributes = Attributes {
+            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+            time: UnixMicros(5),
+            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            continues: true,
+            hash: 6,
+        };
+        let record = OperationRecord(Operation {
+            attributes: Some(attributes),
+            ..record.0
+        });
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        let bytes = Bytes::from(bytes);
+        for length in 0..=bytes.len() - record.0.data.len() {
+            assert!(
+                OperationRecord::decode(bytes.slice(..length)).is_err(),
+                "{length} bytes"
+            );
+        }
+        assert_eq!(OperationRecord::decode(bytes), Ok(record));
+    }
+
+    #[test]
+    fn truncated_records_are_refused() {
+        for length in 0..=24 {
+            assert!(
+                OperationRecord::decode(Bytes::from(vec![1; length])).is_err(),
+                "{length} bytes"
+            );
+        }
+    }
+}

@@ -1,0 +1,569 @@
+//! Opens a data directory: reads and checks the log, and continues from its end.
+
+use std::collections::VecDeque;
+
+use anyhow::bail;
+use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_storage::identity::{Binary, Identity};
+use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
+
+use crate::config::LogConfig;
+use crate::log::Log;
+use crate::log::chain::TimedPosition;
+use crate::log::chunks::Chunks;
+use crate::log::durable_state::DurableState;
+use crate::log::erasure::Pending;
+use crate::log::identity::Pairing;
+use crate::log::record::OperationRecord;
+use crate::log::tail::LogTail;
+
+/// The state of the log while it is read.
+///
+/// A compacted log has only its later records, but every state that is on disk. One of those states has the
+/// position before the first record, and it may follow that record. Until then, the first record is not
+/// verified. The same holds after a checkpoint, which ends at the commit index of a state.
+#[derive(Default)]
+struct Recovering {
+    /// Consecutive positions, from the commit index on. Before that is known, from the position before the first
+    /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
+    positions: VecDeque<TimedPosition>,
+    /// The first record, until the position before it is known.
+    unverified_first: Option<Operation>,
+    erasures: Pending,
+    state: DurableState,
+}
+
+/// Returns the contents of the data directory, and the last state in its log.
+pub fn open(
+    config: &LogConfig,
+    disk: &mut dyn Disk,
+    random: &mut dyn rand::Rng,
+) -> Result<(Pairing, Log, DurableState), OpenError> {
+    let directory = disk.directory();
+    let found = Identity::load(disk)?;
+    if let Some(identity) = &found {
+        identity.check(Binary::Replicator, config.node, &directory)?;
+    }
+    let owner = found
+        .as_ref()
+        .map_or_else(|| MemberId::random(random), |identity| identity.member);
+    let options = WalOptions {
+        segment_bytes: config.segment_bytes,
+        // Such a log can drop nothing to make space, and reads need the operations that the nodes store in their reserves.
+        reserved_bytes_max: if config.retain_all {
+            config.unpersisted_bytes_max as u64
+        } else {
+            0
+        },
+        skip_through: config.retain_all.then_some(u64::MAX),
+        planted: config.planted,
+        ..WalOptions::new(owner.get())
+    };
+    let volume_bytes = match disk.execute(&Op::Volume)? {
+        Outcome::Volume(bytes) => bytes,
+        other => unreachable!("the size of the volume was asked for, not {other:?}"),
+    };
+    let mut recovering = Recovering::default();
+    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?))?;
+    Identity::check_log(found.as_ref(), &recovery, &directory)?;
+    let identity = recovering.identity(found.as_ref(), config.node, owner);
+    if found.as_ref() != Some(&identity) {
+        disk.execute(&identity.store())?;
+    }
+    // A lost final batch does no harm: the node sends it again.
+    wal.repaired();
+    let state = recovering.state.clone();
+    let erasures = std::mem::take(&mut recovering.erasures);
+    let tail = recovering
+        .tail(wal.compacted_through(), recovery.skipped_through.into())
+        .map_err(|problem| OpenError::Corrupt {
+            file: format!("{directory}/log-start"),
+            offset: 0,
+            problem: problem.to_string(),
+        })?;
+    let chunks = Chunks::open(disk, owner, &state)?;
+    let mut log = Log::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
+    log.recover_erasures(erasures);
+    Ok((Pairing::new(identity), log, state))
+}
+
+impl Recovering {
+    /// The identity that the directory should have. The process may have ended after it wrote the log and before
+    /// it updated the identity file.
+    fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
+        let found = found.cloned();
+        let found = found.unwrap_or_else(|| Identity::new(Binary::Replicator, node, owner));
+        Identity {
+            cluster: self.state.cluster.or(found.cluster),
+            paired: self.state.member.or(found.paired),
+            ..found
+        }
+    }
+
+    fn visit(&mut self, visit: Visit<OperationRecord>) -> anyhow::Result<()> {
+        match visit {
+            Visit::Truncate(from) => self.truncate(from),
+            Visit::Record(OperationRecord(operation)) => self.record(&operation),
+            Visit::State(bytes) => self.state(DurableState::decode(bytes)?),
+        }
+    }
+
+    fn truncate(&mut self, from: OperationIndex) -> anyhow::Result<()> {
+        let commit = self.state.commit.index;
+        if from <= commit {
+            bail!("the log truncates operations from {from} on, although {commit} is committed");
+        }
+        while self
+            .positions
+            .pop_back_if(|last| last.position.index >= from)
+            .is_some()
+        {}
+        self.unverified_first.take_if(|first| first.index >= from);
+        self.erasures.truncate(from);
+        Ok(())
+    }
+
+    fn record(&mut self, operation: &Operation) -> anyhow::Result<()> {
+        let previous = match self.positions.back() {
+            Some(last) => Some(*last),
+            None => self.position_before(operation.index),
+        };
+        match previous {
+            Some(previous) => follows(operation, previous)?,
+            None => self.unverified_first = Some(operation.clone()),
+        }
+        if self.positions.is_empty() {
+            self.positions.extend(previous);
+        }
+        self.positions.push_back(TimedPosition::of(operation));
+        self.erasures.note(operation);
+        Ok(())
+    }
+
+    /// The position before `index`, if the state contains it.
+    fn position_before(&self, index: OperationIndex) -> Option<TimedPosition> {
+        let commit = TimedPosition {
+            position: self.state.commit,
+            time: self.state.commit_time,
+        };
+        let known = [
+            TimedPosition::default(),
+            commit,
+            self.state.before_segments().into(),
+        ];
+        known
+            .into_iter()
+            .find(|known| known.position.index.checked_add(1) == Some(index))
+    }
+
+    fn state(&mut self, state: DurableState) -> anyhow::Result<()> {
+        let DurableState {
+            base,
+            commit,
+            executed,
+            mark,
+            ..
+        } = state;
+        let mark = mark.unwrap_or(executed);
+        let sealed = state.before_segments();
+        let before = std::mem::replace(&mut self.state, state);
+        let is_between =
+            |position: OperationPosition| base.index <= position.index && position.index <= commit.index;
+        let in_order = is_between(executed) && is_between(mark);
+        if !in_order || before.base.index > base.index || before.commit.index > commit.index {
+            bail!(
+                "the state says base {}, executed index {}, mark {} and commit index {} after base {} and commit index {}",
+                base.index,
+                executed.index,
+                mark.index,
+                commit.index,
+                before.base.index,
+                before.commit.index
+            );
+        }
+        if !is_between(sealed) || sealed.index < before.before_segments().index {
+            bail!(
+                "the state says that the chunks end at {}, with base {} and commit index {}",
+                sealed.index,
+                base.index,
+                commit.index
+            );
+        }
+        let last = self
+            .positions
+            .back()
+            .map_or(OperationIndex(0), |last| last.position.index);
+        if base.index > last {
+            // A snapshot was restored, and the log continues after the base.
+            self.positions.clear();
+            self.unverified_first = None;
+        }
+        if let Some(first) = &self.unverified_first
+            && let Some(previous) = self.position_before(first.index)
+        {
+            follows(first, previous)?;
+            // The position of the first record may be gone already, if later operations were committed.
+            let adjoins = |first: &TimedPosition| first.position.index == previous.position.index + 1;
+            if self.positions.front().is_some_and(adjoins) {
+                self.positions.push_front(previous);
+            }
+            self.unverified_first = None;
+        }
+        for (what, position) in [
+            ("base", base),
+            ("executed", executed),
+            ("mark", mark),
+            ("sealed", sealed),
+            ("commit", commit),
+        ] {
+            self.check(what, position)?;
+        }
+        while self.positions.len() > 1
+            && self
+                .positions
+                .front()
+                .is_some_and(|first| first.position.index < commit.index)
+        {
+            self.positions.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Checks that a position of the state is in the log, or before the known positions.
+    fn check(&self, what: &str, position: OperationPosition) -> anyhow::Result<()> {
+        let (Some(first), Some(last)) = (self.positions.front(), self.positions.back()) else {
+            return Ok(());
+        };
+        let first = first.position;
+        let last = last.position;
+        let found = position.index.checked_since(first.index);
+        let found = found.and_then(|at| self.positions.get(usize::try_from(at).ok()?));
+        if position.index >= first.index && found.map(|found| found.position) != Some(position) {
+            bail!(
+                "the {what} index {} in the state does not match the log, which ends at {}",
+                position.index,
+                last.index
+            );
+        }
+        Ok(())
+    }
+
+    /// The end of a log that begins after `compacted_through`, and was read after `skipped_through`.
+    fn tail(
+        mut self,
+        compacted_through: OperationIndex,
+        skipped_through: OperationIndex,
+    ) -> anyhow::Result<LogTail> {
+        let base = self.state.before_segments();
+        let commit = self.state.commit;
+        if let Some(first) = self.unverified_first {
+            bail!(
+                "the log begins with operation {}, and its predecessor is unknown",
+                first.index
+            );
+        }
+        if base.index < compacted_through {
+            bail!(
+                "the log is compacted up to {compacted_through}, but the state says {}",
+                base.index
+            );
+        }
+        if self.positions.is_empty() {
+            let last = if commit.index == skipped_through {
+                commit
+            } else {
+                base
+            };
+            self.positions.push_back(last.into());
+        }
+        let Some(first) = self
+            .positions
+            .front_mut()
+            .filter(|first| first.position == commit)
+        else {
+            bail!(
+                "the state has commit index {}, which is not in the log",
+                commit.index
+            );
+        };
+        first.time = first.time.max(self.state.commit_time);
+        Ok(LogTail::recovered(self.positions))
+    }
+}
+
+/// Checks that an operation continues the log after `previous`.
+fn follows(operation: &Operation, timed: TimedPosition) -> anyhow::Result<()> {
+    let previous = timed.position;
+    if previous.index.checked_add(1) != Some(operation.index) {
+        bail!(
+            "operation {} follows operation {}",
+            operation.index,
+            previous.index
+        );
+    }
+    if operation.running_hash != operation.expected_hash(previous) {
+        bail!(
+            "the running hash of operation {} does not fit its data",
+            operation.index
+        );
+    }
+    timed.check_attributes_hash_and_time(operation)
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+    use raftlog_raft::ids::Term;
+    use raftlog_time::UnixMicros;
+
+    use super::*;
+
+    /// Operations 1 to 9.
+    fn log() -> Vec<Operation> {
+        let mut log: Vec<Operation> = Vec::new();
+        for index in 1..=9 {
+            let previous = log
+                .last()
+                .map_or(OperationPosition::default(), Operation::position);
+            let mut operation = Operation {
+                index: OperationIndex(index),
+                term: Term(1),
+                running_hash: 0,
+                data: "op".into(),
+                attributes: None,
+                is_erased: false,
+            };
+            operation.running_hash = operation.expected_hash(previous);
+            log.push(operation);
+        }
+        log
+    }
+
+    fn position(index: u64) -> OperationPosition {
+        let at = index.checked_sub(1).map(|at| usize::try_from(at).unwrap());
+        at.map_or(OperationPosition::default(), |at| log()[at].position())
+    }
+
+    fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
+        let state = DurableState {
+            base: position(base),
+            executed: position(executed),
+            commit: position(commit),
+            ..DurableState::default()
+        };
+        Visit::State(state.encode())
+    }
+
+    fn record(index: usize) -> Visit<OperationRecord> {
+        Visit::Record(OperationRecord(log()[index - 1].clone()))
+    }
+
+    fn other(index: usize) -> Visit<OperationRecord> {
+        let operation = &log()[index - 1];
+        Visit::Record(OperationRecord(Operation {
+            running_hash: 7,
+            ..operation.clone()
+        }))
+    }
+
+    /// The commit position and last index of a log that begins after `compacted_through` and has these records.
+    fn recover(
+        visits: Vec<Visit<OperationRecord>>,
+        compacted_through: u64,
+    ) -> anyhow::Result<(OperationPosition, u64)> {
+        let mut recovering = Recovering::default();
+        for visit in visits {
+            recovering.visit(visit)?;
+        }
+        let commit = recovering.state.commit;
+        let through = OperationIndex(compacted_through);
+        let tail = recovering.tail(through, through)?;
+        assert_eq!(tail.position(commit.index), Some(commit));
+        Ok((commit, tail.last().index.0))
+    }
+
+    #[test]
+    fn recovery_finds_the_commit_position_and_the_end_of_the_log() {
+        for (name, visits, through, (commit, last)) in [
+            ("nothing", vec![], 0, (0, 0)),
+            ("no state", vec![record(1), record(2)], 0, (0, 2)),
+            (
+                "all of it",
+                vec![record(1), record(2), state(0, 1, 2), record(3)],
+                0,
+                (2, 3),
+            ),
+            (
+                "its beginning is dropped, the position was known before",
+                vec![state(0, 1, 2), state(4, 4, 4), record(5), record(6), record(7)],
+                4,
+                (4, 7),
+            ),
+            (
+                "its beginning is dropped, the position was known later",
+                vec![
+                    state(0, 1, 2),
+                    record(5),
+                    record(6),
+                    state(0, 2, 5),
+                    state(4, 5, 6),
+                    record(7),
+                ],
+                4,
+                (6, 7),
+            ),
+            (
+                "its beginning is dropped, the position was known only after later operations were committed",
+                vec![
+                    state(0, 1, 2),
+                    record(5),
+                    record(6),
+                    record(7),
+                    state(0, 2, 7),
+                    record(8),
+                    state(4, 7, 8),
+                ],
+                4,
+                (8, 8),
+            ),
+            (
+                "the process died before the beginning was dropped",
+                vec![record(1), record(2), record(3), state(2, 3, 3)],
+                0,
+                (3, 3),
+            ),
+            (
+                "the process died before a later beginning was",
+                vec![record(5), state(4, 5, 5), record(6), state(5, 6, 6)],
+                4,
+                (6, 6),
+            ),
+            ("all is dropped", vec![state(0, 3, 3), state(5, 5, 5)], 5, (5, 5)),
+            (
+                "a snapshot was restored",
+                vec![
+                    record(1),
+                    record(2),
+                    state(0, 1, 1),
+                    Visit::Truncate(OperationIndex(2)),
+                    state(7, 7, 7),
+                ],
+                0,
+                (7, 7),
+            ),
+            (
+                "a snapshot was restored and followed",
+                vec![
+                    state(0, 1, 1),
+                    state(7, 7, 7),
+                    record(8),
+                    record(9),
+                    state(7, 8, 8),
+                ],
+                7,
+                (8, 9),
+            ),
+            (
+                "a tail was replaced where the log begins",
+                vec![
+                    other(5),
+                    Visit::Truncate(OperationIndex(5)),
+                    record(5),
+                    state(4, 4, 4),
+                ],
+                4,
+                (4, 5),
+            ),
+        ] {
+            assert_eq!(
+                recover(visits, through).unwrap(),
+                (position(commit), last),
+                "{name}"
+            );
+        }
+    }
+
+    /// The operation with attributes that follows `previous`.
+    fn follows_at(previous: OperationPosition, time: u64, continues: bool, data: &'static str) -> Operation {
+        let mut attributes = Attributes {
+            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+            time: UnixMicros(time),
+            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            continues,
+            hash: 0,
+        };
+        attributes.hash = attributes.expected_hash(previous.attributes_hash);
+        let mut operation = Operation {
+            index: previous.index + 1,
+            term: Term(1),
+            running_hash: 0,
+            data: data.into(),
+            attributes: Some(attributes),
+            is_erased: false,
+        };
+        operation.running_hash = operation.expected_hash(previous);
+        operation
+    }
+
+    #[test]
+    fn attributes_are_checked() {
+        let first = follows_at(OperationPosition::default(), 10, false, "op");
+        let mut altered = follows_at(first.position(), 10, false, "op");
+        altered.attributes.as_mut().unwrap().continues = true;
+        for (second, is_valid) in [
+            (follows_at(first.position(), 10, false, "op"), true),
+            (follows_at(first.position(), 9, false, "op"), false),
+            (log()[1].clone(), false),
+            (altered, false),
+        ] {
+            let visits = [first.clone(), second].map(|operation| Visit::Record(OperationRecord(operation)));
+            assert_eq!(recover(visits.into(), 0).is_ok(), is_valid);
+        }
+    }
+
+    #[test]
+    fn inconsistent_logs_are_refused() {
+        for (name, visits, through) in [
+            ("a gap", vec![record(1), record(3)], 0),
+            ("a hash that does not fit", vec![record(1), other(2)], 0),
+            ("it begins in the middle", vec![record(5), record(6)], 4),
+            ("it begins with something else", vec![other(5), state(4, 4, 4)], 4),
+            (
+                "it begins with something else again",
+                vec![state(4, 4, 4), other(5)],
+                4,
+            ),
+            (
+                "the state does not contain the beginning",
+                vec![state(2, 2, 2)],
+                4,
+            ),
+            ("commit beyond the end", vec![record(1), state(0, 0, 2)], 0),
+            ("commit beyond the dropped operations", vec![state(4, 4, 6)], 4),
+            (
+                "commit goes back",
+                vec![record(1), record(2), state(0, 0, 2), state(0, 0, 1)],
+                0,
+            ),
+            ("the beginning goes back", vec![state(4, 4, 4), state(2, 4, 4)], 4),
+            ("executed beyond commit", vec![record(1), state(0, 1, 0)], 0),
+            (
+                "begins beyond executed",
+                vec![record(1), record(2), state(2, 1, 2)],
+                0,
+            ),
+            (
+                "a truncation of committed operations",
+                vec![record(1), state(0, 0, 1), Visit::Truncate(OperationIndex(1))],
+                0,
+            ),
+        ] {
+            let problem = recover(visits, through).err();
+            assert!(
+                problem.is_some_and(|problem| !problem.to_string().contains('\n')),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Delayed writing: operations are written to disk after a delay, in a few large writes, so that the disk is
+//! left to the node.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_storage::{Append, Ticket, Wal};
+
+use super::durable_state::DurableState;
+use super::record::OperationRecord;
+use super::tail::LogTail;
+use crate::effect::{Effects, LogEffect};
+
+/// Operations and states that were passed to the WAL, and those that it has written. In every state,
+/// `durable_executed ≤ persisted ≤ appended ≤` the last operation. All sizes are sums of `Operation::weight`, which
+/// estimates memory and not bytes on disk.
+#[derive(Debug)]
+pub struct Writing {
+    /// The last operation that was passed to the WAL. A truncation lowers it.
+    appended: OperationIndex,
+    /// The WAL has different operations from here on, which the next write truncates. If present, it is
+    /// `appended + 1`.
+    truncate_from: Option<OperationIndex>,
+    /// The last state that was passed to the WAL.
+    state_written: DurableState,
+    /// Pending writes, in the order of their tickets. None goes beyond `appended`.
+    under_way: VecDeque<Written>,
+    /// The last operation on disk. A truncation lowers it. All later operations are in memory.
+    persisted: OperationIndex,
+    /// The state on disk. Its executed position is ahead of the executor after that has lost state, or has gone back to
+    /// the execution mark.
+    durable: DurableState,
+    /// Size of the operations above `appended`; at most `unpersisted_bytes`.
+    unwritten_bytes: usize,
+    /// Size of the operations above `persisted`; at most that of the operations in memory.
+    unpersisted_bytes: usize,
+    /// The disk is full, so `persisted` stands still. No invariant depends on it.
+    full: bool,
+    /// A wake-up is pending.
+    awaits_wake: bool,
+}
+
+#[derive(Debug)]
+struct Written {
+    ticket: Ticket,
+    through: OperationIndex,
+    /// The state in this write, if any.
+    state: Option<DurableState>,
+}
+
+impl Writing {
+    pub(super) fn new(last: OperationIndex, state: DurableState) -> Self {
+        Self {
+            appended: last,
+            truncate_from: None,
+            under_way: VecDeque::new(),
+            persisted: last,
+            durable: state.clone(),
+            state_written: state,
+            unwritten_bytes: 0,
+            unpersisted_bytes: 0,
+            full: false,
+            awaits_wake: false,
+        }
+    }
+
+    pub(super) fn assert_invariants(&self, tail: &LogTail) {
+        let executed = self.durable.executed.index;
+        let last = tail.last().index;
+        let persisted = self.persisted;
+        let appended = self.appended;
+        assert!(
+            [executed, persisted, appended, last].is_sorted(),
+            "durable executed {executed} <= persisted {persisted} <= appended {appended} <= last {last}"
+        );
+        assert!(
+            self.truncate_from.is_none_or(|from| from - 1 == appended),
+            "a truncation starts after the appended operations"
+        );
+        let bytes = [self.unwritten_bytes, self.unpersisted_bytes, tail.recent_bytes()];
+        assert!(
+            bytes.is_sorted(),
+            "unwritten <= unpersisted <= cached bytes: {bytes:?}"
+        );
+        assert_eq!(
+            (self.unwritten_bytes == 0, self.unpersisted_bytes == 0),
+            (appended == last, persisted == last),
+            "only operations that are not written or persisted count as such"
+        );
+    }
+
+    /// The last operation on disk.
+    pub fn persisted(&self) -> OperationIndex {
+        self.persisted
+    }
+
+    /// The executed position on disk.
+    pub fn durable_executed(&self) -> OperationPosition {
+        self.durable.executed
+    }
+
+    /// The base on disk.
+    pub fn durable_base(&self) -> OperationPosition {
+        self.durable.base
+    }
+
+    pub(super) fn durable_commit(&self) -> OperationIndex {
+        self.durable.commit.index
+    }
+
+    pub(super) fn durable(&self) -> &DurableState {
+        &self.durable
+    }
+
+    /// Size of the operations that are not on disk.
+    pub fn unpersisted_bytes(&self) -> usize {
+        self.unpersisted_bytes
+    }
+
+    /// Whether writes wait for free space.
+    pub fn is_disk_full(&self) -> bool {
+        self.full
+    }
+
+    pub(super) fn set_disk_full(&mut self, full: bool) {
+        self.full = full;
+    }
+
+    /// Size of the operations that wait for the next write.
+    pub fn unwritten_bytes(&self) -> usize {
+        self.unwritten_bytes
+    }
+
+    /// Whether the WAL has yet to get operations up to `last`, a truncation, or `state`.
+    pub(super) fn is_behind(&self, last: OperationIndex, state: &DurableState) -> bool {
+        self.appended < last || self.truncate_from.is_some() || self.state_written != *state
+    }
+
+    /// Asks for a wake-up, unless one is pending.
+    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn Effects) {
+        if !self.awaits_wake {
+            self.awaits_wake = true;
+            effects.push(LogEffect::WakeIn(delay));
+        }
+    }
+
+    pub(super) fn woken(&mut self) {
+        self.awaits_wake = false;
+    }
+
+    /// Whether no write is pending.
+    pub(super) fn is_idle(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    pub(super) fn took(&mut self, operation: &Operation) {
+        self.unwritten_bytes += operation.weight();
+        self.unpersisted_bytes += operation.weight();
+    }
+
+    /// The log was truncated from `from` on. `dropped` are the operations among them that were in memory.
+    pub(super) fn truncated(&mut self, from: OperationIndex, dropped: &[Operation]) {
+        let weight_above = |index| -> usize {
+            dropped
+                .iter()
+                .filter(|operation| operation.index > index)
+                .map(Operation::weight)
+                .sum()
+        };
+        self.unwritten_bytes -= weight_above(self.appended);
+        self.unpersisted_bytes -= weight_above(self.persisted);
+        if from <= self.appended {
+            // An earlier truncation starts above the appended operations, and so above this index.
+            self.truncate_from = Some(from);
+            self.appended = from - 1;
+        }
+        self.persisted = self.persisted.min(from - 1);
+        for written in &mut self.under_way {
+            written.through = written.through.min(from - 1);
+        }
+    }
+
+    /// A snapshot on disk has replaced the log.
+    pub(super) fn restored(&mut self, state: DurableState) {
+        *self = Self {
+            full: self.full,
+            awaits_wake: self.awaits_wake,
+            ..Self::new(state.base.index, state)
+        };
+    }
+
+    /// Writes all operations, and the state after them, so that the state on disk never refers to missing
+    /// operations.
+    pub(super) fn write(&mut self, wal: &mut Wal<OperationRecord>, tail: &LogTail, state: DurableState) {
+        let first = self.appended + 1;
+        let last = tail.last().index;
+        if state.attributes_from != self.state_written.attributes_from {
+            self.write_attributes_from(wal, state.attributes_from);
+        }
+        let truncate_from = self.truncate_from.take();
+        if truncate_from.is_some() || first <= last {
+            let records = match tail.range(first, last) {
+                Some(unwritten) => unwritten.cloned().map(OperationRecord).collect(),
+                None if first > last => Vec::new(),
+                None => panic!("operations {first} to {last} are not on disk and not in memory"),
+            };
+            let ticket = wal.append(Append {
+                truncate_from,
+                records,
+                state: None,
+            });
+            self.handed_to_log(ticket, last, None);
+        }
+        let ticket = wal.append(Append {
+            state: Some(state.encode()),
+            ..Append::default()
+        });
+        self.handed_to_log(ticket, last, Some(state));
+    }
+
+    /// Records where attributes begin, before any operation has them. So no crash loses that index, and a binary that does not support
+    /// them reports the version of the state instead of a corrupt log.
+    fn write_attributes_from(&mut self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
+        let state = DurableState {
+            attributes_from,
+            ..self.state_written.clone()
+        };
+        self.write_state(wal, &state);
+    }
+
+    /// Writes a state together with the pending truncation: a single write is either
+    /// complete after a crash, or missing.
+    pub(super) fn write_state(&mut self, wal: &mut Wal<OperationRecord>, state: &DurableState) -> Ticket {
+        wal.append(Append {
+            truncate_from: self.truncate_from.take(),
+            records: Vec::new(),
+            state: Some(state.encode()),
+        })
+    }
+
+    fn handed_to_log(&mut self, ticket: Ticket, through: OperationIndex, state: Option<DurableState>) {
+        self.appended = through;
+        self.unwritten_bytes = 0;
+        if let Some(state) = &state {
+            self.state_written.clone_from(state);
+        }
+        self.under_way.push_back(Written {
+            ticket,
+            through,
+            state,
+        });
+    }
+
+    /// Everything up to `ticket` is on disk.
+    pub(super) fn written(&mut self, ticket: Ticket, tail: &LogTail) {
+        while let Some(written) = self.under_way.front().filter(|written| written.ticket <= ticket) {
+            if written.through > self.persisted {
+                let operations = tail.range(self.persisted + 1, written.through);
+                let operations = operations.expect("operations that are not on disk are in memory");
+                self.unpersisted_bytes -= operations.map(Operation::weight).sum::<usize>();
+                self.persisted = written.through;
+            }
+            if let Some(state) = &written.state {
+                self.durable.clone_from(state);
+            }
+            self.under_way.pop_front();
+        }
+    }
+}

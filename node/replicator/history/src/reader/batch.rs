@@ -1,0 +1,266 @@
+//! Operations as clients get them: encoded as the field `operations` of a `WatchResponse` or `ReadResponse`.
+//!
+//! They are encoded once. Each cursor selects those that it wants, without a copy.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use prometheus_client::metrics::counter::Counter;
+use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
+use raftlog_net::budget::Share;
+use raftlog_net::streams::TailBatch;
+use raftlog_proto::{OPERATION_BYTES_MAX, v1};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::Operation;
+use tokio::time::Instant;
+
+use super::token::{Hashes, Seen, Token};
+use crate::subjects::Filter;
+
+/// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
+pub(super) const BATCH_BYTES: usize = 256 << 10;
+/// The share that is taken before operations are read, as their size is not known yet. The last bytes are for numbers and the resume token.
+pub(super) const ENCODED_BYTES_MAX: usize =
+    OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
+/// A buffer is shrunk only if that frees more than one of this many parts. Cutting a few bytes off a large block would leave a hole in the
+/// heap that is too short for the next such block.
+const SHRINK_PARTS: usize = 8;
+/// No further read begins once a batch is half full, because much of that read might not fit.
+const FULL_ENOUGH_DIVISOR: usize = 2;
+/// The number of the field `operations`, in both responses.
+const OPERATIONS_FIELD: u32 = 1;
+
+/// The fields that operations have in addition to their own fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Encoding {
+    /// The cluster in their resume tokens, if they have any.
+    pub(super) tokens: Option<ClusterId>,
+    pub(super) hashes: Hashes,
+}
+
+/// Encoded operations, in ascending order.
+#[derive(Debug)]
+pub(super) struct Encoded {
+    bytes: Vec<u8>,
+    subjects: Vec<u8>,
+    entries: Vec<Entry>,
+    pub(super) last: Seen,
+    last_erasure: u64,
+    encoding: Encoding,
+    share: Share,
+}
+
+/// Where an operation is in [`Encoded::bytes`] and [`Encoded::subjects`].
+#[derive(Debug)]
+struct Entry {
+    index: OperationIndex,
+    bytes: Range<usize>,
+    subject: Range<usize>,
+    is_erased: bool,
+}
+
+/// Takes the operations that a cursor reads.
+pub trait Collector: Send {
+    /// About how many more bytes of operations are worth a read. At 0, the cursor reads no more.
+    fn bytes_wanted(&self) -> usize;
+
+    /// Whether it takes this operation. Otherwise the cursor stops before it.
+    fn fits(&self, operation: &Operation) -> bool;
+
+    /// Takes the next operation.
+    fn push(&mut self, operation: Operation);
+}
+
+/// An [`Encoded`] that has its share of the budget, and takes operations.
+pub(super) struct Draft {
+    encoded: Encoded,
+    pub(super) bytes_max: usize,
+    finished: Counter,
+}
+
+/// The operations that a cursor yields at a time, at least one.
+#[derive(Debug)]
+pub struct Batch {
+    encoded: Arc<Encoded>,
+    ranges: Vec<Range<usize>>,
+    /// Identifies the batch, so that it can be read again.
+    pub span: Span,
+}
+
+/// Identifies a batch, so that it can be read again: it has the matches from `first` to `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    /// The first operation.
+    pub first: OperationIndex,
+    pub(super) last: OperationIndex,
+    /// The size of the encoded operations.
+    pub bytes: usize,
+    /// The number of stubs. An erasure changes the bytes of a batch, but not always their number.
+    stubs: usize,
+    pub(super) encoding: Encoding,
+}
+
+impl TailBatch for Encoded {
+    fn last_erasure(&self) -> u64 {
+        self.last_erasure
+    }
+
+    fn through(&self) -> u64 {
+        self.last.index.0
+    }
+
+    fn bytes(&self) -> usize {
+        self.share.bytes()
+    }
+}
+
+impl Draft {
+    pub(super) fn new(share: Share, encoding: Encoding, finished: Counter) -> Self {
+        let encoded = Encoded {
+            bytes: Vec::new(),
+            subjects: Vec::new(),
+            entries: Vec::new(),
+            last: Seen::default(),
+            last_erasure: 0,
+            encoding,
+            share,
+        };
+        Self {
+            encoded,
+            bytes_max: BATCH_BYTES,
+            finished,
+        }
+    }
+
+    /// Its operations will be read after this erasure.
+    pub(super) fn obeys(&mut self, erasure: u64) {
+        self.encoded.last_erasure = erasure;
+    }
+
+    pub(super) fn extend(&mut self, operations: Vec<Operation>) {
+        self.encoded
+            .bytes
+            .reserve(operations.iter().map(Operation::weight).sum());
+        for operation in operations {
+            self.push(operation);
+        }
+    }
+
+    /// Keeps as much of the share as the operations need. `None` if there are none.
+    pub(super) fn finish(self) -> Option<Arc<Encoded>> {
+        let mut encoded = Some(self.encoded).filter(|it| !it.entries.is_empty())?;
+        if encoded.bytes.len() < encoded.bytes.capacity() / SHRINK_PARTS * (SHRINK_PARTS - 1) {
+            encoded.bytes.shrink_to_fit();
+        }
+        let lookup = encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<Entry>();
+        encoded
+            .share
+            .shrink_to(size_of::<Encoded>() + encoded.bytes.capacity() + lookup);
+        self.finished.inc();
+        Some(Arc::new(encoded))
+    }
+}
+
+impl Collector for Draft {
+    fn bytes_wanted(&self) -> usize {
+        (self.bytes_max / FULL_ENOUGH_DIVISOR).saturating_sub(self.encoded.bytes.len())
+    }
+
+    fn fits(&self, operation: &Operation) -> bool {
+        self.encoded.bytes.is_empty() || self.encoded.bytes.len() + operation.weight() <= self.bytes_max
+    }
+
+    fn push(&mut self, operation: Operation) {
+        let encoded = &mut self.encoded;
+        encoded.last = Seen::of(&operation);
+        let Encoding { tokens, hashes } = encoded.encoding;
+        let mut logged = logged(operation);
+        hashes.apply(&mut logged);
+        if let Some(cluster) = tokens {
+            logged.resume_token = Token::after(encoded.last, cluster, hashes).to_string();
+        }
+        let start = encoded.bytes.len();
+        let subject_start = encoded.subjects.len();
+        prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut encoded.bytes);
+        encoded.subjects.extend_from_slice(logged.subject.as_bytes());
+        encoded.entries.push(Entry {
+            index: encoded.last.index,
+            bytes: start..encoded.bytes.len(),
+            subject: subject_start..encoded.subjects.len(),
+            is_erased: logged.erased,
+        });
+    }
+}
+
+impl Batch {
+    /// The matches from `from` on, if any.
+    pub(super) fn select(
+        encoded: Arc<Encoded>,
+        from: OperationIndex,
+        filter: Option<&Filter>,
+    ) -> Option<Self> {
+        let is_match = |entry: &&Entry| {
+            entry.index >= from
+                && filter.is_none_or(|it| it.matches(&encoded.subjects[entry.subject.clone()]))
+        };
+        let mut matches = encoded.entries.iter().filter(is_match).peekable();
+        let first = matches.peek()?.index;
+        let mut ranges = Vec::<Range<usize>>::new();
+        let mut last = first;
+        let mut stubs = 0;
+        for entry in matches {
+            last = entry.index;
+            stubs += usize::from(entry.is_erased);
+            match ranges.last_mut() {
+                Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
+                _ => ranges.push(entry.bytes.clone()),
+            }
+        }
+        let span = Span {
+            first,
+            last,
+            bytes: ranges.iter().map(Range::len).sum(),
+            stubs,
+            encoding: encoded.encoding,
+        };
+        Some(Self {
+            encoded,
+            ranges,
+            span,
+        })
+    }
+
+    /// The encoded operations.
+    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.encoded.bytes[range.clone()])
+    }
+
+    /// Returns when this has to be dropped: `kept_until` has passed, and a cursor waits for its part of the budget.
+    pub async fn wanted(&self, kept_until: Instant) {
+        self.encoded.share.evicted(kept_until).await;
+    }
+}
+
+/// An operation for clients, without a resume token.
+pub fn logged(operation: Operation) -> v1::LoggedOperation {
+    let mut logged = v1::LoggedOperation {
+        index: operation.index.0,
+        term: operation.term.0,
+        data: operation.data,
+        running_hash: operation.running_hash,
+        erased: operation.is_erased,
+        ..Default::default()
+    };
+    if let Some(attributes) = &operation.attributes {
+        if !attributes.envelope.is_empty() {
+            logged.subject = attributes.envelope.subject().into();
+            let headers = attributes.envelope.headers();
+            logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+        }
+        logged.time_micros = attributes.time.0;
+        logged.submitter = attributes.submitter.as_str().into();
+        logged.submission_continues = attributes.continues;
+        logged.attributes_hash = attributes.hash;
+    }
+    logged
+}

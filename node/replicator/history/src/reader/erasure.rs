@@ -1,0 +1,145 @@
+//! Asks the index of subjects where an erasure selects operations, so that its cost does not grow with the rest of the history.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
+use raftlog_replicate_log::{ChunkRange, Operation};
+use raftlog_time::UnixMicros;
+
+use super::{Collector, Lane, OperationReader};
+use crate::committed::ReadError;
+use crate::log::erasure::search::Search;
+use crate::subjects::{Direction, Filter, SearchRange};
+
+/// A periodic erasure looks for its predecessor among this many of the latest erasures.
+const PREDECESSORS_MAX: u64 = 1_000;
+
+/// Passes every operation to a function.
+struct Visitor<F>(F);
+
+impl<F: FnMut(Operation) + Send> Collector for Visitor<F> {
+    fn bytes_wanted(&self) -> usize {
+        usize::MAX
+    }
+
+    fn fits(&self, _: &Operation) -> bool {
+        true
+    }
+
+    fn push(&mut self, operation: Operation) {
+        (self.0)(operation);
+    }
+}
+
+impl OperationReader {
+    /// Carries out a search. Where the index has a gap, every chunk counts.
+    pub async fn search_chunks(&self, search: &Search) -> BTreeSet<ChunkRange> {
+        let mut found = BTreeSet::new();
+        for erasure in &search.erasures {
+            let filter = Filter::of_erasure(erasure);
+            let (from, through) = erasure.range().into_inner();
+            // No subject matches from the current chunk up to just before this operation.
+            let mut candidate = OperationIndex(0);
+            for chunk in search.in_range(erasure) {
+                if let Some(filter) = &filter
+                    && candidate < chunk.first
+                    && !found.contains(&chunk)
+                {
+                    candidate = self.first_candidate(filter, from.max(chunk.first), through).await;
+                }
+                if candidate <= chunk.last || erasure.has_index_in(chunk.first, chunk.last) {
+                    found.insert(chunk);
+                }
+            }
+        }
+        found
+    }
+
+    /// The first operation of a range that may match; `OperationIndex::MAX` if none does.
+    async fn first_candidate(
+        &self,
+        filter: &Filter,
+        mut next: OperationIndex,
+        last: OperationIndex,
+    ) -> OperationIndex {
+        while let Some(range) = SearchRange::new(next, last, Direction::Forward) {
+            let Ok(found) = self.index.search(filter, range, 1).await else {
+                return next;
+            };
+            match found.indexes.as_deref() {
+                None => return next,
+                Some([first, ..]) => return *first,
+                Some([]) => next = found.reached + 1,
+            }
+        }
+        OperationIndex::MAX
+    }
+
+    /// Narrows the range of a new erasure, whose operations are committed. It then begins with the first match, and ends before the time
+    /// `before`. Such an erasure is usually repeated, so it also leaves out what an earlier one with the same selection has covered.
+    pub async fn narrow(
+        self: &Arc<Self>,
+        erasure: &mut Erasure,
+        before: Option<UnixMicros>,
+    ) -> Result<(), ReadError> {
+        if let Some(before) = before {
+            erasure.through = self.first_since(before, OperationIndex(erasure.through)).await?.0 - 1;
+            erasure.from = self.covered_through(erasure).await? + 1;
+        }
+        // The archive or another member may have matches that this replicator lacks.
+        if erasure.from <= self.log.dropped().borrow().index.0 {
+            return Ok(());
+        }
+        let mut first = OperationIndex(erasure.through + 1);
+        for &index in erasure.indexes.range(erasure.from..) {
+            let operation = self.log.look_up(OperationIndex(index)).await?;
+            if operation.is_some_and(|it| erasure.selects(it.index, it.subject())) {
+                first = OperationIndex(index);
+                break;
+            }
+        }
+        if let Some(filter) = Filter::of_erasure(erasure) {
+            let mut cursor = self
+                .read(OperationIndex(erasure.from), Some(filter))
+                .until(first - 1, Some(1));
+            while !cursor.is_done() {
+                cursor
+                    .collect(&mut Visitor(|found: Operation| first = found.index))
+                    .await?;
+            }
+        }
+        erasure.from = first.0;
+        Ok(())
+    }
+
+    /// The end of the recent erasures with the same selection, or 0. It is 0 too after a restore has ignored an erasure, which may have
+    /// left data before that end.
+    async fn covered_through(self: &Arc<Self>, erasure: &Erasure) -> Result<u64, ReadError> {
+        let filter = Filter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
+        let held = self.log.dropped().borrow().index + 1;
+        let last = *self.log.last_erasure().borrow();
+        let first = self
+            .start_of_last(held, last, filter.as_ref(), PREDECESSORS_MAX, Lane::Behind)
+            .await?;
+        let mut through = 0;
+        let mut has_ignored = false;
+        let mut visitor = Visitor(|operation: Operation| {
+            let earlier = Erasure::of(&operation);
+            has_ignored |= earlier.is_none();
+            if let Some(earlier) = earlier
+                && earlier.subjects == erasure.subjects
+                && earlier.prefixes == erasure.prefixes
+                && earlier.indexes == erasure.indexes
+            {
+                through = through.max(earlier.through);
+            }
+        });
+        let mut cursor = self.read(first, filter).until(last, None);
+        while !cursor.is_done() {
+            cursor.collect(&mut visitor).await?;
+        }
+        Ok(if has_ignored { 0 } else { through })
+    }
+}

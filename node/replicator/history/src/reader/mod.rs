@@ -1,0 +1,210 @@
+//! Reads committed operations: [`OperationReader::read`] serves history and the end of the log, with and without a filter.
+//!
+//! A read is a [`Cursor`] that yields [`Batch`]es of encoded operations. In history, it reads them for itself. At the end of the log, all
+//! cursors take them from one tail, whatever their filters; those without hashes share a second.
+//! The reader knows nothing of connections, and of the replicator only the
+//! [`CommittedLog`] and the index of subjects.
+//!
+//! All batches are within a budget of bytes. It has a part for each [`Lane`], so that cursors in one lane never wait for those in another.
+//! A caller that holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
+//!
+//! A caller that bounds its own memory, and wants the operations themselves, [collects](Cursor::collect) them without batches.
+
+mod batch;
+mod count;
+mod cursor;
+mod erasure;
+mod list;
+mod search;
+mod since;
+mod token;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_net::budget::{Budget, Share};
+use raftlog_net::streams::{Tail, Tails};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::Operation;
+
+use crate::committed::{CommittedLog, ReadError};
+use crate::subjects::{Filter, SubjectIndex};
+use batch::{BATCH_BYTES, Draft, ENCODED_BYTES_MAX, Encoded, Encoding};
+
+pub use batch::{Batch, Collector, Span, logged};
+pub use cursor::{Cursor, Step};
+pub use token::{Hashes, Token};
+
+/// The budget of each lane.
+const LANE_BYTES: usize = 8 << 20;
+/// The part of the budget of [`Lane::Live`] in which the latest batches stay for other cursors.
+const TAIL_BYTES: usize = LANE_BYTES / 2;
+
+/// The budget for pages of the list of subjects.
+const PAGES_BYTES: usize = 16 << 20;
+/// The budget for short pages while that is used up.
+const SHORT_PAGES_BYTES: usize = 4 << 20;
+
+/// A step ends after this many reads and searches, because others may wait for its share of the budget.
+const READS_MAX: usize = 64;
+
+/// The cursors that share a part of the budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lane {
+    /// The cursors at the end of the log.
+    Live,
+    /// The cursors of calls in reserved slots.
+    Reserved,
+    /// All other cursors.
+    Behind,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Memory for the messages of watches, reads and lists of subjects, of a budget of 52 MiB
+        bytes: Gauge = "raftlog_replicator_watch_buffer_bytes",
+        /// Messages that were read from the log and encoded for watches and reads; watches at the end of the log share them
+        encoded: Counter = "raftlog_replicator_watch_messages_encoded",
+        /// Messages that were read again, because their client was slow and others needed the memory
+        read_again: Counter = "raftlog_replicator_watch_messages_read_again",
+        /// Pages of the list of subjects that were aborted, because their client was slow and others needed the memory
+        pages_aborted: Counter = "raftlog_replicator_subject_pages_aborted",
+    }
+}
+
+/// The reader of a replicator.
+#[derive(Debug)]
+pub struct OperationReader {
+    log: Box<dyn CommittedLog>,
+    index: SubjectIndex,
+    /// By [`Lane`].
+    lanes: [Arc<Budget>; 3],
+    copies: Arc<Budget>,
+    pages: Arc<Budget>,
+    short_pages: Arc<Budget>,
+    live: Mutex<LiveTails>,
+    metrics: Metrics,
+}
+
+/// The batches at the end of the log.
+#[derive(Debug)]
+struct LiveTails {
+    /// The cluster in their resume tokens.
+    cluster: Option<ClusterId>,
+
+    /// By [`Hashes`]. They share their memory, and one that nobody reads stays empty.
+    tails: [Arc<Tail<Encoded>>; 2],
+}
+
+impl LiveTails {
+    fn new(cluster: Option<ClusterId>) -> Self {
+        let memory = Tails::new(TAIL_BYTES);
+        let tails = [memory.open(), memory.open()];
+        Self { cluster, tails }
+    }
+}
+
+impl OperationReader {
+    /// The reader of `log`, whose subjects `index` describes.
+    pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex) -> Arc<Self> {
+        let metrics = Metrics::default();
+        let pages = Budget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
+        // Batches that are given up count when they are read again.
+        let budget = || Budget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
+        Arc::new(Self {
+            log: Box::new(log),
+            index,
+            lanes: [budget(), budget(), budget()],
+            copies: budget(),
+            pages,
+            short_pages: Budget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
+            live: Mutex::new(LiveTails::new(None)),
+            metrics,
+        })
+    }
+
+    /// Adds the metrics of the reader.
+    pub fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    /// A cursor for the committed operations from `from` on that match the filter. Unless it is given an end, it also returns those
+    /// that are committed later. `from` is at least 1.
+    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
+        Cursor::new(Arc::clone(self), from, filter)
+    }
+
+    /// The log that is read.
+    pub fn log(&self) -> &dyn CommittedLog {
+        &*self.log
+    }
+
+    /// The part of the budget for copies of batches that are on their way to clients.
+    pub fn copies(&self) -> &Arc<Budget> {
+        &self.copies
+    }
+
+    /// The first operation from `from` on that can match. Fails if such an operation was dropped: those from before feature level 3 match
+    /// no filter, as they have no subject.
+    pub fn held_from(
+        &self,
+        from: OperationIndex,
+        filter: Option<&Filter>,
+    ) -> Result<OperationIndex, ReadError> {
+        let dropped = *self.log.dropped().borrow();
+        let first = dropped.index.saturating_add(1);
+        match filter {
+            _ if from < first && (filter.is_none() || dropped.attributes_hash != 0) => {
+                Err(ReadError::Dropped { from, first })
+            }
+            Some(_) => Ok(from.max(first).max(self.log.first_with_attributes())),
+            None => Ok(from),
+        }
+    }
+
+    /// Waits until the budget allows the largest batch. Its operations are read only then.
+    async fn share(&self, lane: Lane) -> Share {
+        let mut share = self.lanes[lane as usize].share();
+        share.grow(ENCODED_BYTES_MAX).await;
+        share
+    }
+
+    async fn draft(&self, lane: Lane, encoding: Encoding) -> Draft {
+        Draft::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
+    }
+
+    /// The operations for one batch from the committed operation `first` on, at least one.
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Operation>, ReadError> {
+        let operations = self.log.fetch(first, last, bytes_max).await?;
+        Some(operations)
+            .filter(|it| !it.is_empty())
+            .ok_or(ReadError::Stopping)
+    }
+
+    /// Consecutive operations from the tail, among which is the committed operation `index`.
+    async fn tail_around(&self, index: OperationIndex, hashes: Hashes) -> Result<Arc<Encoded>, ReadError> {
+        let tokens = *self.log.cluster().borrow();
+        let tail = {
+            let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+            if live.cluster != tokens {
+                *live = LiveTails::new(tokens);
+            }
+            Arc::clone(&live.tails[hashes as usize])
+        };
+        tail.obey(self.log.last_erasure().borrow().0);
+        let read = || async {
+            let mut draft = self.draft(Lane::Live, Encoding { tokens, hashes }).await;
+            draft.obeys(tail.last_erasure());
+            draft.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
+            draft.finish().ok_or(ReadError::Stopping)
+        };
+        tail.find_or_read(index.0 - 1, read).await
+    }
+}

@@ -1,0 +1,220 @@
+//! Asks the index of subjects which operations a read with a filter has to look at.
+//!
+//! The index only says which operations need not be read: every operation that is returned has passed the filter itself.
+
+use std::collections::VecDeque;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::Operation;
+
+use super::batch::BATCH_BYTES;
+use super::{Lane, OperationReader};
+use crate::committed::ReadError;
+use crate::subjects::{Direction, Filter, Found, SearchRange};
+
+/// Maximum number of matches that a read asks the index for at a time.
+const SEARCHED_MAX: u64 = 512;
+/// Matches that are at most this far apart are read together, with the operations between them. A small operation that was written
+/// alone takes up to 1 KiB on disk.
+const READ_TOGETHER: u64 = 80;
+/// Matches are only read together as far as that takes this many bytes of operations for each.
+const BYTES_PER_MATCH: usize = 48 << 10;
+/// To go backward, the log is read forward in pieces of this many operations.
+const PIECE_OPERATIONS: u64 = 1_024;
+
+/// The answer of the index about the next operations of a cursor: which of them, up to `through`, have to be read.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) through: OperationIndex,
+    /// `None` if any operation may match.
+    indexes: Option<VecDeque<OperationIndex>>,
+    /// Matches that are at most this far apart are read together. It shrinks if operations turn out to be large.
+    together: u64,
+}
+
+/// Operations to read at once.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Piece {
+    pub(super) first: OperationIndex,
+    pub(super) last: OperationIndex,
+    pub(super) bytes_max: usize,
+}
+
+impl Plan {
+    /// Reads all operations up to `through`.
+    pub(super) fn without_index(through: OperationIndex) -> Self {
+        Self {
+            through,
+            indexes: None,
+            together: READ_TOGETHER,
+        }
+    }
+
+    /// The operations to read next. `None` if nothing matches from `next` to the end of the plan.
+    pub(super) fn piece(&mut self, next: OperationIndex) -> Option<Piece> {
+        let Some(indexes) = &mut self.indexes else {
+            return (next <= self.through).then_some(Piece {
+                first: next,
+                last: self.through,
+                bytes_max: BATCH_BYTES,
+            });
+        };
+        indexes.drain(..indexes.partition_point(|index| *index < next));
+        let pairs = indexes.iter().zip(indexes.iter().skip(1));
+        let together = pairs
+            .take_while(|(one, other)| other.since(**one) <= self.together)
+            .count();
+        Some(Piece {
+            first: *indexes.front()?,
+            last: *indexes.get(together)?,
+            bytes_max: BATCH_BYTES.min((together + 1) * BYTES_PER_MATCH),
+        })
+    }
+
+    /// Learns the size of operations from those that were read.
+    pub(super) fn fetched(&mut self, operations: &[Operation]) {
+        let bytes: usize = operations.iter().map(Operation::weight).sum();
+        if let Some(fitting) = (BYTES_PER_MATCH * operations.len()).checked_div(bytes) {
+            self.together = self.together.min(fitting as u64).max(1);
+        }
+    }
+}
+
+impl OperationReader {
+    /// Plans to read up to `count` matches at the start of a range.
+    pub(super) async fn plan(
+        &self,
+        filter: &Filter,
+        range: SearchRange,
+        count: u64,
+    ) -> Result<Plan, ReadError> {
+        let found = self.search(filter, range, count).await?;
+        Ok(Plan {
+            through: found.reached,
+            indexes: found.indexes.map(VecDeque::from),
+            together: READ_TOGETHER,
+        })
+    }
+
+    /// The index of the first of the last `count` matches in `from..=to`, where `to` is committed; `to + 1` if a filter matches nothing.
+    /// Dropped operations cause an error only if fewer than `count` matches follow them.
+    pub async fn start_of_last(
+        &self,
+        from: OperationIndex,
+        to: OperationIndex,
+        filter: Option<&Filter>,
+        mut count: u64,
+        lane: Lane,
+    ) -> Result<OperationIndex, ReadError> {
+        let Some(filter) = filter else {
+            return self.held_from(from.max((to + 1).saturating_sub(count)), None);
+        };
+        let held = self.log.dropped().borrow().index + 1;
+        let floor = from.max(held).max(self.log.first_with_attributes());
+        // The operations from `end` on were counted. Only the log can tell about those from `unknown` to there.
+        let mut start = to + 1;
+        let mut end = to + 1;
+        let mut unknown = to + 1;
+        while count > 0
+            && let Some(range) = SearchRange::new(floor, end - 1, Direction::Backward)
+        {
+            let descending = if unknown < end {
+                let last = end - 1;
+                end = unknown.max(end.saturating_sub(PIECE_OPERATIONS));
+                self.scan_backward(filter, end, last, lane).await?
+            } else {
+                let found = self.search(filter, range, count).await?;
+                unknown = found.reached;
+                let Some(indexes) = found.indexes else { continue };
+                end = found.reached;
+                indexes
+            };
+            for index in descending
+                .into_iter()
+                .take(usize::try_from(count).unwrap_or(usize::MAX))
+            {
+                start = index;
+                count -= 1;
+            }
+        }
+        if count > 0 && from <= to {
+            self.held_from(from, Some(filter))?;
+        }
+        Ok(start)
+    }
+
+    async fn scan_backward(
+        &self,
+        filter: &Filter,
+        mut next: OperationIndex,
+        last: OperationIndex,
+        lane: Lane,
+    ) -> Result<Vec<OperationIndex>, ReadError> {
+        let _share = self.share(lane).await;
+        let mut indexes = Vec::new();
+        while next <= last {
+            for operation in self.fetch(next, last, BATCH_BYTES).await? {
+                indexes.extend(
+                    filter
+                        .matches(operation.subject().as_bytes())
+                        .then_some(operation.index),
+                );
+                next = operation.index + 1;
+            }
+        }
+        indexes.reverse();
+        Ok(indexes)
+    }
+
+    async fn search(&self, filter: &Filter, range: SearchRange, count: u64) -> Result<Found, ReadError> {
+        let count = usize::try_from(count.min(SEARCHED_MAX)).expect("a few hundred");
+        let found = self.index.search(filter, range, count).await;
+        found.map_err(|_| ReadError::Stopping)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::Term;
+
+    use super::*;
+
+    /// The bytes of operations and the number of reads for 100 matches at this distance, among operations of this size.
+    fn cost(distance: u64, bytes: usize) -> (usize, usize) {
+        let mut plan = Plan {
+            through: OperationIndex(100 * distance),
+            indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
+            together: READ_TOGETHER,
+        };
+        let operation = Operation {
+            index: OperationIndex(0),
+            term: Term(1),
+            running_hash: 0,
+            data: vec![0; bytes].into(),
+            attributes: None,
+            is_erased: false,
+        };
+        let mut next = OperationIndex(1);
+        let mut total = 0;
+        let mut reads = 0;
+        while let Some(piece) = plan.piece(next) {
+            let asked = usize::try_from(piece.last.since(piece.first)).unwrap() + 1;
+            let count = asked.min(piece.bytes_max / bytes).max(1);
+            plan.fetched(&vec![operation.clone(); count]);
+            next = piece.first + count as u64;
+            total += count * bytes;
+            reads += 1;
+        }
+        (total, reads)
+    }
+
+    #[test]
+    fn matches_are_read_together_only_if_little_is_between_them() {
+        for (distance, bytes) in [(80, 256), (80, 4 << 10), (10, 16 << 10), (2, 64 << 10)] {
+            let (total, _) = cost(distance, bytes);
+            assert!(total / 100 < 72 << 10, "{total} bytes for {distance} x {bytes}");
+        }
+        assert_eq!(cost(10, 256).1, 1);
+        assert!(cost(1, 64 << 10).1 < 30, "adjacent matches fill their batches");
+    }
+}

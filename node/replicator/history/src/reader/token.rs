@@ -1,0 +1,386 @@
+//! Resume tokens. A token identifies an operation that a watch returned or passed, so that any replicator of the
+//! cluster can continue after it, or detect that it cannot. Applications treat tokens as opaque. The SDKs and the HTTP API
+//! know this format, because earlier versions send a token only for each message.
+//!
+//! A running hash would let a reader of some subjects test guesses about the others. So the tokens of such a reader have a time instead. An
+//! erasure keeps the times, so the cluster that it makes refuses all such tokens of its parent.
+
+use std::fmt;
+
+use raftlog_application::restored::is_after_erasure;
+use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_time::UnixMicros;
+
+use crate::committed::ReadError;
+use crate::committed::{CommittedLog, Origin};
+
+/// Begins a token with a running hash.
+const WITH_HASH: &str = "1.";
+/// Begins a token with a time.
+const WITH_TIME: &str = "2.";
+/// The time of an operation that has none, or that was dropped.
+const UNKNOWN: UnixMicros = UnixMicros(0);
+/// A cluster, an index and a proof follow the beginning.
+const NUMBERS: usize = 3;
+/// The hex digits of each of these numbers.
+const DIGITS: usize = 16;
+
+/// A parsed token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Token {
+    /// The cluster whose log was read.
+    pub cluster: ClusterId,
+    /// At least 1.
+    pub index: OperationIndex,
+    proof: Proof,
+}
+
+/// The value that tells the operation of a token from another operation at the same index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    RunningHash(u64),
+    Time(UnixMicros),
+}
+
+/// Whether a reader gets the hashes of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hashes {
+    /// It may read all operations.
+    Shown,
+    /// It may read only some.
+    Hidden,
+}
+
+impl Hashes {
+    pub(super) fn apply(self, operation: &mut LoggedOperation) {
+        if self == Self::Hidden {
+            operation.running_hash = 0;
+            operation.attributes_hash = 0;
+        }
+    }
+}
+
+/// The facts about an operation from which its token is made.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Seen {
+    pub(super) index: OperationIndex,
+    running_hash: u64,
+    time: UnixMicros,
+}
+
+impl Seen {
+    pub(super) fn of(operation: &Operation) -> Self {
+        Self {
+            index: operation.index,
+            running_hash: operation.running_hash,
+            time: operation.attributes.as_ref().map_or(UNKNOWN, |it| it.time),
+        }
+    }
+}
+
+impl fmt::Display for Token {
+    /// Watches need a token for each operation, and `{:016x}` takes several times as long.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (beginning, proof) = match self.proof {
+            Proof::RunningHash(hash) => (WITH_HASH, hash),
+            Proof::Time(time) => (WITH_TIME, time.0),
+        };
+        let mut text = [0; WITH_HASH.len() + NUMBERS * DIGITS];
+        let (version, digits) = text.split_at_mut(WITH_HASH.len());
+        version.copy_from_slice(beginning.as_bytes());
+        let numbers = [self.cluster.get(), self.index.0, proof].map(u64::to_be_bytes);
+        for (pair, byte) in digits.chunks_exact_mut(2).zip(numbers.as_flattened()) {
+            pair.copy_from_slice(
+                &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
+            );
+        }
+        f.write_str(str::from_utf8(&text).expect("the text is ASCII"))
+    }
+}
+
+impl Token {
+    /// The token that continues after this operation.
+    pub(super) fn after(last: Seen, cluster: ClusterId, hashes: Hashes) -> Self {
+        Self {
+            cluster,
+            index: last.index,
+            proof: match hashes {
+                Hashes::Shown => Proof::RunningHash(last.running_hash),
+                Hashes::Hidden => Proof::Time(last.time),
+            },
+        }
+    }
+
+    /// The token as a reader without hashes may use it. Its hash is not compared, because the outcome would confirm a guess.
+    #[must_use]
+    pub fn without_hash(mut self) -> Self {
+        if let Proof::RunningHash(_) = self.proof {
+            self.proof = Proof::Time(UNKNOWN);
+        }
+        self
+    }
+
+    /// Parses the text of a client, which may be anything.
+    pub fn parse(text: &str) -> Result<Self, ReadError> {
+        Self::parsed(text).ok_or(ReadError::InvalidToken)
+    }
+
+    fn parsed(text: &str) -> Option<Self> {
+        let (version, numbers) = text.split_at_checked(WITH_HASH.len())?;
+        let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+        if numbers.len() != NUMBERS * DIGITS || !numbers.bytes().all(is_digit) {
+            return None;
+        }
+        let number = |at: usize| {
+            let digits = numbers.get(at * DIGITS..(at + 1) * DIGITS)?;
+            u64::from_str_radix(digits, 16).ok()
+        };
+        Some(Self {
+            cluster: ClusterId::new(number(0)?)?,
+            index: OperationIndex(number(1).filter(|index| (1..u64::MAX).contains(index))?),
+            proof: match version {
+                WITH_HASH => Proof::RunningHash(number(2)?),
+                WITH_TIME => Proof::Time(UnixMicros(number(2)?)),
+                _ => return None,
+            },
+        })
+    }
+
+    /// The token that continues with `next`, if the operation before it is committed here.
+    pub(super) async fn before(next: OperationIndex, log: &dyn CommittedLog, hashes: Hashes) -> Option<Self> {
+        let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
+        let cluster = (*log.cluster().borrow())?;
+        if index > *log.commit().borrow() {
+            return None;
+        }
+        Some(Self::after(look_up(log, index).await.ok()?, cluster, hashes))
+    }
+
+    /// The operation to continue with.
+    pub fn next(&self) -> OperationIndex {
+        self.index.saturating_add(1)
+    }
+
+    /// Whether the token can be checked without waiting.
+    pub fn is_checkable(&self, log: &dyn CommittedLog) -> bool {
+        log.cluster().borrow().is_some() && self.index <= *log.commit().borrow()
+    }
+
+    /// Checks that the token belongs to this cluster.
+    pub async fn check_cluster_known(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
+        let mut clusters = log.cluster();
+        clusters
+            .wait_for(Option::is_some)
+            .await
+            .map_err(|_| ReadError::Stopping)?;
+        self.check_cluster(&log.origin())
+    }
+
+    /// Checks that this log has the token's operation. Waits until that operation is committed.
+    pub async fn check(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
+        self.check_cluster_known(log).await?;
+        log.commit()
+            .wait_for(|commit| *commit >= self.index)
+            .await
+            .map_err(|_| ReadError::Stopping)?;
+        // Meanwhile, the replicator may have joined a cluster that was recovered from its previous cluster.
+        self.check_cluster(&log.origin())?;
+        self.check_proof(look_up(log, self.index).await?)
+    }
+
+    /// A recovered cluster accepts tokens of its parent, up to the last operation that both share.
+    fn check_cluster(&self, here: &Origin) -> Result<(), ReadError> {
+        let Some(ours) = here.cluster.filter(|ours| *ours != self.cluster) else {
+            return Ok(());
+        };
+        let may_hide_erasure = matches!(self.proof, Proof::Time(_)) && is_after_erasure(ours, self.cluster);
+        match here.parent.filter(|parent| parent.cluster == self.cluster) {
+            Some(parent) if self.index <= parent.operation_index && !may_hide_erasure => Ok(()),
+            Some(_) => Err(ReadError::OtherPast(self.index)),
+            None if !here.is_known => Err(ReadError::UnknownOrigin),
+            None => Err(ReadError::WrongCluster {
+                theirs: self.cluster,
+                ours,
+            }),
+        }
+    }
+
+    fn check_proof(&self, ours: Seen) -> Result<(), ReadError> {
+        let is_same = match self.proof {
+            Proof::RunningHash(hash) => hash == ours.running_hash,
+            // Without a time, the check of the cluster has to suffice.
+            Proof::Time(time) => time == ours.time || time == UNKNOWN || ours.time == UNKNOWN,
+        };
+        if is_same {
+            Ok(())
+        } else {
+            Err(ReadError::OtherPast(self.index))
+        }
+    }
+}
+
+/// The operation at a committed index, which may be the last dropped operation.
+async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<Seen, ReadError> {
+    let first = match log.look_up(index).await {
+        Err(ReadError::Dropped { first, .. }) => first,
+        found => return found?.as_ref().map(Seen::of).ok_or(ReadError::Stopping),
+    };
+    let mut dropped = log.dropped();
+    let is_published = |last: &OperationPosition| last.index.saturating_add(1) >= first;
+    let last = *dropped
+        .wait_for(is_published)
+        .await
+        .map_err(|_| ReadError::Stopping)?;
+    if last.index == index {
+        return Ok(Seen {
+            index,
+            running_hash: last.running_hash,
+            time: UNKNOWN,
+        });
+    }
+    Err(ReadError::Dropped {
+        from: index.saturating_add(1),
+        first: last.index.saturating_add(1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_application::replicated_state::Parent;
+    use raftlog_application::restored::id_after_erasure;
+    use raftlog_proto::error::reason_of;
+    use raftlog_proto::reason;
+    use tonic::{Code, Status};
+
+    use super::*;
+
+    fn token() -> Token {
+        Token {
+            cluster: ClusterId::new(0xc1).unwrap(),
+            index: OperationIndex(7),
+            proof: Proof::RunningHash(0x00ab_cdef),
+        }
+    }
+
+    const TEXT: &str = "1.00000000000000c100000000000000070000000000abcdef";
+
+    #[test]
+    fn token_survives_a_round_trip() {
+        assert_eq!(token().to_string(), TEXT);
+        assert_eq!(Token::parse(TEXT).unwrap(), token());
+        assert_eq!(token().next(), OperationIndex(8));
+    }
+
+    #[test]
+    fn invalid_tokens_are_refused() {
+        let long = "1".repeat(1 << 20);
+        let mut others: Vec<String> = (0..TEXT.len()).map(|length| TEXT[..length].to_owned()).collect();
+        others.extend([
+            long,
+            format!("{TEXT}0"),
+            format!(" {TEXT}"),
+            format!("{TEXT}\n"),
+            TEXT.replacen("1.", "3.", 1),
+            TEXT.replacen("1.0", "1.+", 1),
+            TEXT.replace("abcdef", "ABCDEF"),
+            TEXT.replace("abcdef", "abcdeg"),
+            TEXT.replace("abcdef", "abéde"),
+            TEXT.replacen("c1", "00", 1),
+            TEXT.replacen("00000007", "00000000", 1),
+            TEXT.replacen("0000000000000007", "ffffffffffffffff", 1),
+        ]);
+        for text in others {
+            let refused = Status::from(Token::parse(&text).unwrap_err());
+            assert_eq!(refused.code(), Code::InvalidArgument);
+            assert!(refused.message().len() < 200, "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_erasure_ends_the_tokens_without_a_hash() {
+        let parent = Parent {
+            cluster: token().cluster,
+            operation_index: token().index,
+            running_hash: 1,
+        };
+        let restored = ClusterId::new(0xc2).unwrap();
+        let erased = id_after_erasure(parent.cluster, restored);
+        for (token, cluster, is_accepted) in [
+            (token().without_hash(), restored, true),
+            (token().without_hash(), erased, false),
+            (token(), erased, true),
+        ] {
+            let here = Origin {
+                cluster: Some(cluster),
+                parent: Some(parent),
+                is_known: true,
+            };
+            assert_eq!(
+                token.check_cluster(&here).is_ok(),
+                is_accepted,
+                "{token} {cluster}"
+            );
+        }
+    }
+
+    #[test]
+    fn tokens_of_another_log_are_refused() {
+        let reason_of = |result: Result<(), ReadError>| {
+            result.map_err(|refused| reason_of(&refused.into()).unwrap_or_default())
+        };
+        let parent = |cluster, index| {
+            ClusterId::new(cluster).map(|cluster| Parent {
+                cluster,
+                operation_index: index,
+                running_hash: 1,
+            })
+        };
+        for (cluster, parent, is_known, expected) in [
+            (0xc1, None, true, Ok(())),
+            (0xc1, None, false, Ok(())),
+            (0xc2, None, true, Err(reason::WRONG_CLUSTER)),
+            (0xc2, None, false, Err(reason::NO_LEADER)),
+            (
+                0xc2,
+                parent(0xc3, OperationIndex(9)),
+                true,
+                Err(reason::WRONG_CLUSTER),
+            ),
+            (
+                0xc2,
+                parent(0xc1, OperationIndex(6)),
+                true,
+                Err(reason::OTHER_PAST),
+            ),
+            (0xc2, parent(0xc1, OperationIndex(7)), true, Ok(())),
+        ] {
+            let here = Origin {
+                cluster: ClusterId::new(cluster),
+                parent,
+                is_known,
+            };
+            let found = reason_of(token().check_cluster(&here));
+            assert_eq!(found, expected.map_err(str::to_owned), "{here:?}");
+        }
+        let with_time = Token::parse(&TEXT.replacen("1.", "2.", 1)).unwrap();
+        assert_eq!(with_time.without_hash().to_string()[2..], TEXT[2..]);
+        for (token, running_hash, time, is_same) in [
+            (token(), 0x00ab_cdef, 1, true),
+            (token(), 0, 0x00ab_cdef, false),
+            (token().without_hash(), 0, 1, true),
+            (with_time, 0, 0x00ab_cdef, true),
+            (with_time, 0x00ab_cdef, 1, false),
+            (with_time, 0, 0, true),
+        ] {
+            let ours = Seen {
+                index: token.index,
+                running_hash,
+                time: UnixMicros(time),
+            };
+            let expected = is_same.then_some(()).ok_or(reason::OTHER_PAST.to_owned());
+            assert_eq!(reason_of(token.check_proof(ours)), expected, "{token} {ours:?}");
+        }
+    }
+}

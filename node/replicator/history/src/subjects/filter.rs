@@ -1,0 +1,112 @@
+//! The subjects and prefixes that a client asks for.
+
+use std::sync::Arc;
+
+use raftlog_application::attributes::{InvalidEnvelope, check_subject};
+use raftlog_proto::FILTERS_MAX;
+use raftlog_replicate_log::erasure::Erasure;
+use thiserror::Error;
+
+/// Why a filter is refused. The messages do not quote the client's subjects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum InvalidFilter {
+    /// The number of subjects and prefixes, which is above the limit.
+    #[error("{0} subjects and prefixes are too many: give at most {FILTERS_MAX} in all, or a common prefix")]
+    TooMany(usize),
+    /// A subject or prefix is empty.
+    #[error("a subject or prefix is empty: to get all operations, give neither subjects nor prefixes")]
+    Empty,
+    /// No subject can have this text.
+    #[error("a subject or prefix is invalid: {0}")]
+    Text(#[from] InvalidEnvelope),
+}
+
+/// A subject, or a prefix of subjects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Pattern {
+    pub(super) text: Arc<[u8]>,
+    pub(super) is_prefix: bool,
+}
+
+impl Pattern {
+    pub(super) fn subject(text: &str) -> Self {
+        Self {
+            text: text.as_bytes().into(),
+            is_prefix: false,
+        }
+    }
+
+    pub(super) fn prefix(text: &str) -> Self {
+        Self {
+            text: text.as_bytes().into(),
+            is_prefix: true,
+        }
+    }
+
+    /// In ascending order, the subjects that match follow each other from `text` on.
+    pub(super) fn matches(&self, subject: &[u8]) -> bool {
+        if self.is_prefix {
+            subject.starts_with(&self.text)
+        } else {
+            *subject == *self.text
+        }
+    }
+}
+
+/// At least one pattern. They ascend, and no subject matches two of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Filter(Arc<[Pattern]>);
+
+impl Filter {
+    /// `None` if there are neither subjects nor prefixes.
+    pub fn new(subjects: &[String], prefixes: &[String]) -> Result<Option<Self>, InvalidFilter> {
+        match subjects.len() + prefixes.len() {
+            0 => return Ok(None),
+            1..=FILTERS_MAX => {}
+            count => return Err(InvalidFilter::TooMany(count)),
+        }
+        for text in prefixes.iter().chain(subjects) {
+            if text.is_empty() {
+                return Err(InvalidFilter::Empty);
+            }
+            check_subject(text)?;
+        }
+        Ok(Some(Self::of(subjects.iter(), prefixes.iter())))
+    }
+
+    /// The subjects and prefixes of an erasure, if it has any.
+    pub(crate) fn of_erasure(erasure: &Erasure) -> Option<Self> {
+        erasure
+            .has_texts()
+            .then(|| Self::of(erasure.subjects.iter(), erasure.prefixes.iter()))
+    }
+
+    fn of<'a>(
+        subjects: impl Iterator<Item = &'a String>,
+        prefixes: impl Iterator<Item = &'a String>,
+    ) -> Self {
+        let mut patterns: Vec<_> = prefixes.map(|text| Pattern::prefix(text)).collect();
+        patterns.extend(subjects.map(|text| Pattern::subject(text)));
+        // The sort is stable, so a prefix stays before the subject with the same text.
+        patterns.sort_by(|one, other| one.text.cmp(&other.text));
+        patterns.dedup_by(|later, kept| kept.matches(&later.text));
+        Self(patterns.into())
+    }
+
+    /// Every subject. An index has no empty subjects, but [`Filter::matches`] accepts them.
+    pub(crate) fn any_subject() -> Self {
+        Self([Pattern::prefix("")].into())
+    }
+
+    /// Whether this is one of the subjects, or has one of the prefixes.
+    pub fn matches(&self, subject: &[u8]) -> bool {
+        let after = self.0.partition_point(|pattern| *pattern.text <= *subject);
+        self.0[..after]
+            .last()
+            .is_some_and(|pattern| pattern.matches(subject))
+    }
+
+    pub(super) fn patterns(&self) -> &[Pattern] {
+        &self.0
+    }
+}

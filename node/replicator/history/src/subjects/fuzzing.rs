@@ -1,0 +1,70 @@
+//! For a fuzz target: reads any bytes as a file of the index.
+
+use std::io;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+use super::filter::Pattern;
+use super::format::{Coverage, Damaged, FileReader, Source, Writer};
+use super::page::Page;
+use super::range::{Direction, Nearest, SearchRange};
+use raftlog_replicate_log::OperationPosition;
+
+/// A file whose checksums count as correct.
+struct Unchecked<'a>(&'a [u8]);
+
+impl Source for Unchecked<'_> {
+    const HAS_CHECKSUMS: bool = false;
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let rest = usize::try_from(offset).ok().and_then(|at| self.0.get(at..));
+        io::Read::read_exact(&mut rest.unwrap_or_default(), buffer)
+    }
+}
+
+/// Opens a file of the subject index, searches and lists it, and goes through all its entries. Returns their number; `None` if it is refused.
+pub fn subject_file(bytes: &[u8]) -> Option<usize> {
+    read(bytes).ok()
+}
+
+/// A valid file for [`subject_file`], with this many operations. From about 1,000 on, its tree has two levels.
+pub fn subject_file_seed(operations: u16) -> Vec<u8> {
+    let last = OperationPosition {
+        index: OperationIndex(u64::from(operations) + 1),
+        ..OperationPosition::default()
+    };
+    let first = OperationIndex(1);
+    let mut writer = Writer::new(Vec::new(), Coverage { first, last }, 1);
+    for number in 0..u64::from(operations) {
+        let subject = format!("orders/{:05}", number / 3);
+        writer
+            .add(subject.as_bytes(), first + number, Some(UnixMicros(number)))
+            .expect("memory takes it");
+    }
+    writer.finish().expect("memory takes it")
+}
+
+fn read(bytes: &[u8]) -> Result<usize, Damaged> {
+    let reader = FileReader::open(Unchecked(bytes), bytes.len() as u64)?;
+    let Coverage { first, last } = reader.coverage();
+    for direction in [Direction::Forward, Direction::Backward] {
+        let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");
+        for pattern in [Pattern::subject("orders/00001"), Pattern::prefix("o")] {
+            let mut nearest = Nearest::new(range, 3);
+            reader.search(&pattern, &mut nearest)?;
+            let found = nearest.found().indexes.unwrap_or_default();
+            assert!(found.iter().all(|index| (first..=last.index).contains(index)));
+        }
+    }
+    let mut page = Page::new("o", "orders/00001", 3, first..=last.index);
+    reader.list(&mut page)?;
+    assert!(page.subjects.len() <= 3);
+    let mut entries = reader.entries()?;
+    let mut count = 0;
+    while entries.current().is_some() {
+        entries.advance()?;
+        count += 1;
+    }
+    Ok(count)
+}

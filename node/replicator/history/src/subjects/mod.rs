@@ -1,0 +1,427 @@
+//! The index of subjects: which committed operations have a subject, or a subject with a prefix, and which subjects there are.
+//!
+//! It is a log-structured merge tree. New operations go into a table in memory. A full table becomes an immutable
+//! file (`format`) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
+//! history. Nothing of a file stays in memory.
+//!
+//! The table that takes new operations is the **head**. All other tables and the files are **sealed**, and each is a **part**.
+//!
+//! The index is derived from the log, and each of its parts says which operations it describes. Operations that no part describes are a
+//! **gap**: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
+//! such, and never as the absence of a subject. Reads then go through the log itself, lookups and lists wait, and `upkeep` fills the gap.
+//!
+//! The index does nothing until there is a file, an operation with a subject, or a search.
+
+mod count;
+pub(crate) mod files;
+mod filter;
+mod format;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod list;
+mod page;
+mod parts;
+mod range;
+mod subscriptions;
+mod table;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicate_log::OperationPosition;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::committed::CommittedLog;
+use files::IndexFile;
+use filter::Pattern;
+use format::Damaged;
+use parts::{Located, Part, Parts};
+use range::{Nearest, Visitor};
+use subscriptions::Subscriptions;
+
+pub use filter::{Filter, InvalidFilter};
+pub(crate) use page::{Latest, Page};
+pub(crate) use range::{Direction, Found, SearchRange};
+pub(crate) use subscriptions::{News, Subscription};
+pub use table::Limits;
+
+/// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
+const SEARCHES_MAX: usize = 4;
+/// Maximum number of counts at a time.
+const COUNTS_MAX: usize = 2;
+/// A search reports at most this many operations of a gap, because the gap may be filled while they are read.
+const GAP_OPERATIONS_MAX: u64 = 16_384;
+/// Maximum time that a lookup or a list waits for commits, and for gaps to be filled.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Files of the index of subjects
+        files: Gauge = "raftlog_replicator_subject_index_files",
+        /// Size of the files of the index of subjects
+        bytes: Gauge = "raftlog_replicator_subject_index_bytes",
+        /// Full tables of the index that wait in memory to be written, of at most 4
+        unwritten: Gauge = "raftlog_replicator_subject_index_unwritten_tables",
+        /// Operations that have to be indexed again. Meanwhile reads by subject are slower, and conditions may have to wait
+        missing: Gauge = "raftlog_replicator_subject_index_missing_operations",
+        /// Files of the index that were removed because they were damaged, or did not match the log
+        discarded: Counter = "raftlog_replicator_subject_index_discarded_files",
+        /// Failed attempts to write a file of the index, as on a full disk
+        write_failures: Counter = "raftlog_replicator_subject_index_write_failures",
+        /// Subjects of conditions that the leader has asked for
+        lookups: Counter = "raftlog_replicator_subject_lookups",
+        /// Subjects of conditions that the leader has asked for, and that got no answer in time
+        lookups_late: Counter = "raftlog_replicator_subject_lookups_late",
+    }
+}
+
+/// Clones share the index.
+#[derive(Debug, Clone)]
+pub struct SubjectIndex(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    node: NodeNumber,
+    directory: PathBuf,
+    limits: Limits,
+    log: Box<dyn CommittedLog>,
+    stopping: CancellationToken,
+    parts: RwLock<Parts>,
+    /// False until the files of earlier processes are open. From then on, it announces every change of the sealed parts.
+    loaded: watch::Sender<bool>,
+    /// The last operation of the head.
+    indexed: watch::Sender<OperationIndex>,
+    /// Cancelled when the index is first needed.
+    needed: CancellationToken,
+    subscriptions: Subscriptions,
+    searches: Arc<Semaphore>,
+    /// Lookups have their own slots, so that reads do not delay appends.
+    lookups: Arc<Semaphore>,
+    /// Counts have their own slots, because a count may go through a whole file.
+    counts: Arc<Semaphore>,
+    metrics: Metrics,
+}
+
+/// The answer to a lookup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LookedUp {
+    /// For each subject, its last operation among those that were searched, if that is above the given index.
+    pub last_indexes: Vec<Option<OperationIndex>>,
+    /// All operations from here to `through` were searched. Earlier operations were dropped.
+    pub first: OperationIndex,
+    /// The last operation that was searched.
+    pub through: OperationIndex,
+}
+
+/// Why a lookup has no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotLookedUp {
+    /// The operations were not committed, or not indexed, in time.
+    Late,
+    /// The process is shutting down.
+    Stopping,
+}
+
+/// The process is shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stopping;
+
+/// Only the log can tell about the operations from the start of a range to `reached`.
+struct Gap {
+    reached: OperationIndex,
+}
+
+/// The settings and the state with which an index starts.
+#[derive(Debug)]
+pub struct IndexSetup {
+    /// The number of the node, for log lines.
+    pub node: NodeNumber,
+    /// The directory for the files.
+    pub directory: PathBuf,
+    /// When a table is full.
+    pub limits: Limits,
+    /// The last operation that earlier processes have committed.
+    pub commit: OperationPosition,
+    /// The last operation that they have left in the log.
+    pub last: OperationIndex,
+    /// Cancelled when the process shuts down.
+    pub stopping: CancellationToken,
+}
+
+impl SubjectIndex {
+    /// The index of `log`, which must not have committed anything in this process yet, and the work that keeps it up to date.
+    pub fn open(log: Box<dyn CommittedLog>, setup: IndexSetup) -> (Self, impl Future<Output = ()>) {
+        let shared = Arc::new(Shared {
+            node: setup.node,
+            directory: setup.directory,
+            limits: setup.limits,
+            log,
+            stopping: setup.stopping,
+            parts: RwLock::new(Parts::after(setup.commit)),
+            loaded: watch::Sender::new(false),
+            indexed: watch::Sender::new(setup.commit.index),
+            needed: CancellationToken::new(),
+            subscriptions: Subscriptions::after(setup.commit.index),
+            searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            counts: Arc::new(Semaphore::new(COUNTS_MAX)),
+            metrics: Metrics::default(),
+        });
+        (Self(Arc::clone(&shared)), shared.keep_up(setup.last))
+    }
+
+    /// Adds the metrics of the index.
+    pub fn register(&self, registry: &mut Registry) {
+        self.0.metrics.register(registry);
+    }
+
+    /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
+    pub(crate) async fn search(
+        &self,
+        filter: &Filter,
+        range: SearchRange,
+        count: usize,
+    ) -> Result<Found, Stopping> {
+        self.0.loaded().await?;
+        let shared = Arc::clone(&self.0);
+        let filter = filter.clone();
+        in_slot(&self.0.searches, move || {
+            shared.search(filter.patterns(), range, count)
+        })
+        .await
+    }
+
+    /// Finds the last operation of each subject, if it is above the index that is paired with the subject. The search first waits until
+    /// `through` is indexed, and also covers later operations that are indexed by then.
+    pub async fn look_up(
+        &self,
+        subjects: &[(&str, OperationIndex)],
+        through: OperationIndex,
+    ) -> Result<LookedUp, NotLookedUp> {
+        let patterns = subjects.iter();
+        let patterns: Arc<[_]> = patterns
+            .map(|(subject, since)| (Pattern::subject(subject), *since))
+            .collect();
+        let count = patterns.len() as u64;
+        self.0.metrics.lookups.inc_by(count);
+        let look_up = move |shared: &Shared| shared.look_up(&patterns);
+        let answer = self.without_gaps(&self.0.lookups, through, look_up).await;
+        if answer == Err(NotLookedUp::Late) {
+            self.0.metrics.lookups_late.inc_by(count);
+        }
+        answer
+    }
+
+    /// Runs work on a thread, once the operations up to `through` are indexed. If it meets a gap, it returns `None`, and runs again after
+    /// the next change of the parts.
+    async fn without_gaps<T: Send + 'static>(
+        &self,
+        slots: &Arc<Semaphore>,
+        through: OperationIndex,
+        work: impl Fn(&Shared) -> Option<T> + Send + Sync + 'static,
+    ) -> Result<T, NotLookedUp> {
+        let work = Arc::new(work);
+        let answer = async {
+            let mut changes = self.0.loaded().await?;
+            let mut indexed = self.0.indexed.subscribe();
+            indexed
+                .wait_for(|last| *last >= through)
+                .await
+                .map_err(|_| Stopping)?;
+            loop {
+                let shared = Arc::clone(&self.0);
+                let work = Arc::clone(&work);
+                if let Some(answer) = in_slot(slots, move || work(&shared)).await? {
+                    return Ok(answer);
+                }
+                changes.changed().await.map_err(|_| Stopping)?;
+            }
+        };
+        let answer = timeout(LOOKUP_MAX, answer).await.map_err(|_| NotLookedUp::Late)?;
+        answer.map_err(|Stopping| NotLookedUp::Stopping)
+    }
+
+    /// Subscribes to the matches among the operations that are indexed from now on.
+    pub(crate) fn subscribe(&self, filter: Filter) -> Subscription {
+        self.0.needed.cancel();
+        self.0.subscriptions.subscribe(filter)
+    }
+}
+
+impl Shared {
+    /// Waits until searches can begin, and returns the changes of the parts from then on.
+    async fn loaded(&self) -> Result<watch::Receiver<bool>, Stopping> {
+        self.needed.cancel();
+        let mut loaded = self.loaded.subscribe();
+        loaded.wait_for(|loaded| *loaded).await.map_err(|_| Stopping)?;
+        Ok(loaded)
+    }
+
+    /// `None` if an answer depends on a gap.
+    fn look_up(&self, patterns: &[(Pattern, OperationIndex)]) -> Option<LookedUp> {
+        let through = *self.indexed.borrow();
+        let dropped = self.dropped();
+        let last_of = |(pattern, since): &(Pattern, OperationIndex)| {
+            let first = dropped.max(*since).checked_add(1);
+            let Some(range) = first.and_then(|first| SearchRange::new(first, through, Direction::Backward))
+            else {
+                return Some(None);
+            };
+            let found = self.search(std::slice::from_ref(pattern), range, 1);
+            let last = found.indexes?.pop();
+            (last.is_some() || found.reached == range.first).then_some(last)
+        };
+        Some(LookedUp {
+            last_indexes: patterns.iter().map(last_of).collect::<Option<_>>()?,
+            first: dropped + 1,
+            through: through.max(dropped),
+        })
+    }
+
+    /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap.
+    fn search(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
+        let mut all = self.search_part(patterns, range, count);
+        while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
+            && let Some(rest) = range.beyond(all.reached)
+            && let Found {
+                reached,
+                indexes: Some(more),
+            } = self.search_part(patterns, rest, count - indexes.len())
+        {
+            indexes.extend(more);
+            all.reached = reached;
+        }
+        all
+    }
+
+    /// Searches the part at the start of the range.
+    fn search_part(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
+        match self.visit_part(patterns, range, |part| Nearest::new(part, count)) {
+            Ok(nearest) => nearest.found(),
+            Err(Gap { reached }) => Found {
+                reached,
+                indexes: None,
+            },
+        }
+    }
+
+    /// Offers the matches of the part at the start of the range to a visitor, which is made for the range within that part.
+    fn visit_part<V: Visitor>(
+        &self,
+        patterns: &[Pattern],
+        range: SearchRange,
+        visitor: impl Fn(SearchRange) -> V,
+    ) -> Result<V, Gap> {
+        let within = |first, last| range.within(first, last).expect("the part is in the range");
+        let in_table = |table: &table::Table| {
+            let mut visitor = visitor(within(table.first, table.last.index));
+            for pattern in patterns {
+                table.search(pattern, &mut visitor);
+            }
+            Ok(visitor)
+        };
+        let gap = |first, last| Gap {
+            reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
+        };
+        let part = match self.parts().locate(range.at(0)) {
+            Located::Head(table) => return in_table(table),
+            Located::Gap(first, last) => return Err(gap(first, last)),
+            Located::Sealed(part) => part,
+        };
+        let file = match &part {
+            Part::Table(table) => return in_table(table),
+            Part::File(file) => file,
+        };
+        let mut visitor = visitor(within(part.first(), part.last()));
+        match patterns
+            .iter()
+            .try_for_each(|pattern| file.reader.search(pattern, &mut visitor))
+        {
+            Ok(()) => Ok(visitor),
+            Err(damaged) => {
+                self.damaged(file, &damaged);
+                Err(gap(part.first(), part.last()))
+            }
+        }
+    }
+
+    /// Leaves a gap in place of a file.
+    fn damaged(&self, file: &Arc<IndexFile>, why: &Damaged) {
+        // The file is removed before the gap is announced, because the file that fills the gap may get the same name.
+        if self.parts_mut().remove(&[Part::File(Arc::clone(file))]) {
+            self.discard(&file.path, why);
+            self.announce();
+        }
+    }
+
+    fn discard(&self, path: &Path, why: &dyn std::fmt::Display) {
+        warn!(
+            file = %path.display(),
+            "Node {}: its replicator rebuilds a part of the index of subjects from its log, and removes {}: {why}",
+            self.node,
+            path.display()
+        );
+        files::remove(path);
+        self.metrics.discarded.inc();
+    }
+
+    /// Publishes a change of the sealed parts.
+    fn announce(&self) {
+        let dropped = self.dropped();
+        let number = |value| i64::try_from(value).unwrap_or(i64::MAX);
+        let parts = self.parts();
+        let metrics = &self.metrics;
+        metrics.files.set(number(parts.files().count() as u64));
+        metrics
+            .bytes
+            .set(number(parts.files().map(|file| file.reader.bytes()).sum()));
+        metrics.unwritten.set(number(parts.unwritten() as u64));
+        let gaps = parts.gaps(dropped).map(|(first, last)| last - first + 1);
+        metrics.missing.set(number(gaps.sum()));
+        self.loaded.send_replace(true);
+    }
+
+    fn dropped(&self) -> OperationIndex {
+        self.log.dropped().borrow().index
+    }
+
+    fn parts(&self) -> RwLockReadGuard<'_, Parts> {
+        self.parts.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn parts_mut(&self) -> RwLockWriteGuard<'_, Parts> {
+        self.parts.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Runs work on a thread, once it has a slot. It keeps the slot even if its caller gives up.
+async fn in_slot<T: Send + 'static>(
+    slots: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Stopping> {
+    let slot = Arc::clone(slots).acquire_owned().await.map_err(|_| Stopping)?;
+    blocking(move || {
+        let _slot = slot;
+        work()
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stopping> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(_) => Stopping,
+    })
+}

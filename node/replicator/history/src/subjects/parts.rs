@@ -1,0 +1,193 @@
+//! The parts of the index: which operations each describes, where the gaps are, and which parts are to be written or merged next.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::OperationPosition;
+
+use super::files::IndexFile;
+use super::table::Table;
+
+/// A merge takes at least this many files, and at most that many.
+const MERGED: std::ops::RangeInclusive<usize> = 4..=32;
+/// The result of a merge is at least this many times as large as each of its files. So an entry is merged only a few times.
+const GROWTH_MIN: u64 = 3;
+/// Smaller files count as this large.
+const FILE_BYTES_MIN: u64 = 16 << 10;
+
+/// Describes consecutive operations, and never changes.
+#[derive(Debug, Clone)]
+pub(super) enum Part {
+    /// Waits to be written.
+    Table(Arc<Table>),
+    File(Arc<IndexFile>),
+}
+
+impl Part {
+    pub(super) fn first(&self) -> OperationIndex {
+        match self {
+            Self::Table(table) => table.first,
+            Self::File(file) => file.reader.coverage().first,
+        }
+    }
+
+    pub(super) fn last(&self) -> OperationIndex {
+        match self {
+            Self::Table(table) => table.last.index,
+            Self::File(file) => file.reader.coverage().last.index,
+        }
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Table(one), Self::Table(other)) => Arc::ptr_eq(one, other),
+            (Self::File(one), Self::File(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+}
+
+/// The part of the index that describes an operation.
+pub(super) enum Located<'a> {
+    Head(&'a Table),
+    Sealed(Part),
+    /// Nothing describes the operations from the first index to the second.
+    Gap(OperationIndex, OperationIndex),
+}
+
+/// No two parts describe the same operation. There may be gaps between them.
+#[derive(Debug)]
+pub(super) struct Parts {
+    /// By their first index, all before `head`.
+    sealed: BTreeMap<OperationIndex, Part>,
+    /// Takes the operations as they are committed.
+    pub(super) head: Table,
+}
+
+impl Parts {
+    pub(super) fn after(commit: OperationPosition) -> Self {
+        Self {
+            sealed: BTreeMap::new(),
+            head: Table::after(commit),
+        }
+    }
+
+    pub(super) fn locate(&self, index: OperationIndex) -> Located<'_> {
+        if index > self.head.last.index {
+            return Located::Gap(self.head.last.index + 1, OperationIndex::MAX);
+        }
+        if index >= self.head.first {
+            return Located::Head(&self.head);
+        }
+        let before = self.sealed.range(..=index).next_back().map(|(_, part)| part);
+        if let Some(part) = before.filter(|part| part.last() >= index) {
+            return Located::Sealed(part.clone());
+        }
+        let after = self.sealed.range(index..).next();
+        Located::Gap(
+            before.map_or(OperationIndex(0), |part| part.last() + 1),
+            after.map_or(self.head.first, |(first, _)| *first) - 1,
+        )
+    }
+
+    /// Adds a part in a gap.
+    pub(super) fn insert(&mut self, part: Part) {
+        assert!(
+            matches!(self.locate(part.first()), Located::Gap(_, last) if part.last() <= last)
+                && part.last() < self.head.first,
+            "the operations {} to {} are described once",
+            part.first(),
+            part.last()
+        );
+        self.sealed.insert(part.first(), part);
+    }
+
+    /// Removes these parts, if all are still there.
+    pub(super) fn remove(&mut self, parts: &[Part]) -> bool {
+        let has = |part: &Part| self.sealed.get(&part.first()).is_some_and(|held| held.is(part));
+        let has_all = parts.iter().all(has);
+        if has_all {
+            for part in parts {
+                self.sealed.remove(&part.first());
+            }
+        }
+        has_all
+    }
+
+    /// The parts that describe only dropped operations. `dropped` is the last operation that the log no longer has.
+    pub(super) fn through(&self, dropped: OperationIndex) -> Vec<Part> {
+        let sealed = self.sealed.values();
+        sealed
+            .take_while(|part| part.last() <= dropped)
+            .cloned()
+            .collect()
+    }
+
+    /// The first and last operation of each gap after `dropped` and before the head.
+    pub(super) fn gaps(
+        &self,
+        dropped: OperationIndex,
+    ) -> impl Iterator<Item = (OperationIndex, OperationIndex)> {
+        let ends = std::iter::once(dropped).chain(self.sealed.values().map(Part::last));
+        let starts = self.sealed.keys().copied().chain([self.head.first]);
+        ends.zip(starts)
+            .map(move |(end, start)| (end.max(dropped) + 1, start - 1))
+            .filter(|(first, last)| first <= last)
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<IndexFile>> {
+        self.sealed.values().filter_map(|part| match part {
+            Part::File(file) => Some(file),
+            Part::Table(_) => None,
+        })
+    }
+
+    /// The number of sealed tables that take memory.
+    pub(super) fn unwritten(&self) -> usize {
+        self.tables().filter(|table| table.has_subjects()).count()
+    }
+
+    /// The table to write next. Nothing is written until an operation has a subject.
+    pub(super) fn to_write(&self) -> Option<Arc<Table>> {
+        let is_used = self.head.has_subjects() || self.unwritten() > 0 || self.files().next().is_some();
+        self.tables().next().filter(|_| is_used).cloned()
+    }
+
+    /// The consecutive files to merge next, the cheapest first. A file is rewritten alone once most of its operations are dropped.
+    pub(super) fn to_merge(&self, dropped: OperationIndex) -> Option<Vec<Arc<IndexFile>>> {
+        let files = self
+            .files()
+            .filter(|file| file.reader.coverage().last.index > dropped);
+        let files: Vec<_> = files.cloned().collect();
+        let is_next = |one: &Arc<IndexFile>, other: &Arc<IndexFile>| {
+            one.reader.coverage().last.index + 1 == other.reader.coverage().first
+        };
+        let cost = |files: &[Arc<IndexFile>]| {
+            let sizes = files.iter().map(|file| file.reader.bytes().max(FILE_BYTES_MIN));
+            let largest = sizes.clone().max()?;
+            let all = sizes.sum::<u64>();
+            (all / GROWTH_MIN >= largest).then_some(all)
+        };
+        let cheapest = files
+            .chunk_by(is_next)
+            .flat_map(|row| MERGED.flat_map(|count| row.windows(count)))
+            .filter_map(|files| Some((cost(files)?, files)))
+            .min_by_key(|(cost, _)| *cost);
+        let mostly_dropped = files.get(..1).filter(|files| {
+            let coverage = files[0].reader.coverage();
+            dropped.since(coverage.first) > coverage.last.index - dropped
+        });
+        cheapest
+            .map(|(_, files)| files)
+            .or(mostly_dropped)
+            .map(<[_]>::to_vec)
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.sealed.values().filter_map(|part| match part {
+            Part::Table(table) => Some(table),
+            Part::File(_) => None,
+        })
+    }
+}

@@ -1,0 +1,206 @@
+//! Tells watches at the end of the log about their operations, so that other operations do not wake them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::Operation;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::filter::Filter;
+
+/// Clones share the subscriptions.
+#[derive(Debug, Clone)]
+pub(super) struct Subscriptions(Arc<Mutex<Registry>>);
+
+#[derive(Debug, Default)]
+struct Registry {
+    /// The subscribers were told about all operations up to here.
+    through: OperationIndex,
+    /// When operations were last committed, while there were subscribers.
+    committed_at: Option<Instant>,
+    last_id: u64,
+    subscribers: HashMap<u64, Subscriber>,
+    /// The IDs of the subscribers of each subject, and of each prefix.
+    by_text: [HashMap<Arc<[u8]>, BTreeSet<u64>>; 2],
+    /// The number of subscribed prefixes of each length.
+    prefix_lengths: BTreeMap<usize, usize>,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    /// The subscriber learns of the operations after this.
+    since: OperationIndex,
+    matches: Option<NewMatches>,
+    wake: Arc<Notify>,
+}
+
+/// The operations between which all new matches lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct NewMatches {
+    first: OperationIndex,
+    last: OperationIndex,
+}
+
+/// A subscription's knowledge of the operations from an index on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum News {
+    /// None before this has matched. From here on, any may have.
+    MatchesFrom(OperationIndex),
+    /// None up to here has matched, and the subscription is woken for those after it.
+    NoMatchThrough(OperationIndex),
+}
+
+/// Lasts until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    all: Subscriptions,
+    id: u64,
+    filter: Filter,
+    wake: Arc<Notify>,
+}
+
+impl Subscriptions {
+    pub(super) fn after(through: OperationIndex) -> Self {
+        Self(Arc::new(Mutex::new(Registry {
+            through,
+            ..Registry::default()
+        })))
+    }
+
+    pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
+        let mut registry = self.registry();
+        registry.last_id += 1;
+        let id = registry.last_id;
+        let wake = Arc::new(Notify::new());
+        let subscriber = Subscriber {
+            since: registry.through,
+            matches: None,
+            wake: Arc::clone(&wake),
+        };
+        registry.subscribers.insert(id, subscriber);
+        for pattern in filter.patterns() {
+            let ids = registry.by_text[usize::from(pattern.is_prefix)].entry(Arc::clone(&pattern.text));
+            ids.or_default().insert(id);
+            if pattern.is_prefix {
+                *registry.prefix_lengths.entry(pattern.text.len()).or_default() += 1;
+            }
+        }
+        Subscription {
+            all: self.clone(),
+            id,
+            filter,
+            wake,
+        }
+    }
+
+    /// Takes the next operations. Those that it skips must have no subject.
+    pub(super) fn committed(&self, operations: &[Operation]) {
+        let registry = &mut *self.registry();
+        registry.through = operations.last().map_or(registry.through, |last| last.index);
+        if registry.subscribers.is_empty() {
+            return;
+        }
+        // Each pattern once, however many operations match it. In the order of the log, so that the first watch reads it for all.
+        let mut hits = Vec::new();
+        let mut hit_of = HashMap::new();
+        for operation in operations {
+            let subject = operation.subject().as_bytes();
+            let index = operation.index;
+            let prefixes = registry.prefix_lengths.keys();
+            let prefixes = prefixes.map_while(|length| Some((1, subject.get(..*length)?)));
+            for (kind, text) in prefixes.chain([(0, subject)]) {
+                if let Some(ids) = registry.by_text[kind].get(text) {
+                    let hit = *hit_of.entry((kind, text)).or_insert_with(|| {
+                        hits.push((ids, index, index));
+                        hits.len() - 1
+                    });
+                    hits[hit].2 = index;
+                }
+            }
+        }
+        registry.committed_at = Some(Instant::now());
+        for (ids, first, last) in hits {
+            for id in ids {
+                let subscriber = registry.subscribers.get_mut(id);
+                subscriber
+                    .expect("patterns go with their subscriber")
+                    .tell(NewMatches { first, last });
+            }
+        }
+    }
+
+    /// The next operations were dropped before they were seen, so any of them may have matched.
+    pub(super) fn missed(&self, last: OperationIndex) {
+        let mut registry = self.registry();
+        let first = std::mem::replace(&mut registry.through, last) + 1;
+        for subscriber in registry.subscribers.values_mut() {
+            subscriber.tell(NewMatches { first, last });
+        }
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Subscriber {
+    fn tell(&mut self, new: NewMatches) {
+        let matches = self.matches.get_or_insert(new);
+        matches.first = matches.first.min(new.first);
+        matches.last = matches.last.max(new.last);
+        self.wake.notify_one();
+    }
+}
+
+impl Subscription {
+    /// The news from `next` on. Matches before it are forgotten.
+    pub(crate) fn news(&self, next: OperationIndex) -> News {
+        let mut registry = self.all.registry();
+        let through = registry.through;
+        let subscriber = registry.subscribers.get_mut(&self.id);
+        let Some(subscriber) = subscriber.filter(|subscriber| next > subscriber.since) else {
+            return News::MatchesFrom(next);
+        };
+        subscriber.matches.take_if(|matches| matches.last < next);
+        let matches = subscriber.matches;
+        matches.map_or(News::NoMatchThrough(through), |matches| {
+            News::MatchesFrom(matches.first)
+        })
+    }
+
+    /// When operations were last committed, whether they have matched or not.
+    pub(crate) fn committed_at(&self) -> Option<Instant> {
+        self.all.registry().committed_at
+    }
+
+    /// Resolves when there may be new matches.
+    pub(crate) async fn woken(&self) {
+        self.wake.notified().await;
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut registry = self.all.registry();
+        registry.subscribers.remove(&self.id);
+        for pattern in self.filter.patterns() {
+            let by_text = &mut registry.by_text[usize::from(pattern.is_prefix)];
+            if by_text
+                .get_mut(&pattern.text)
+                .is_some_and(|ids| ids.remove(&self.id) && ids.is_empty())
+            {
+                by_text.remove(&pattern.text);
+            }
+            if pattern.is_prefix
+                && let Some(count) = registry.prefix_lengths.get_mut(&pattern.text.len())
+            {
+                *count -= 1;
+                if *count == 0 {
+                    registry.prefix_lengths.remove(&pattern.text.len());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The subjects of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is given
+//! up, and the gap is filled from the log later.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_time::UnixMicros;
+
+use super::filter::Pattern;
+use super::page::{Latest, Page};
+use super::range::Visitor;
+
+/// The memory for a subject, without its text.
+const SUBJECT_BYTES: usize = 136;
+/// The memory for a further operation of a subject, in a list that is half full.
+const INDEX_BYTES: usize = 16;
+/// The index skips operations that are known to have no subject. Their size is unknown, but a restart may have to read them, so each
+/// counts as this many bytes of the log.
+const SKIPPED_BYTES: u64 = 64;
+
+/// A table is full as soon as it reaches one of these sizes.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// The size of the table in memory.
+    pub bytes: usize,
+    /// The size of its operations in the log. After a restart, they are read again.
+    pub log_bytes: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            bytes: 8 << 20,
+            log_bytes: 32 << 20,
+        }
+    }
+}
+
+/// Has the subjects of all operations from `first` to `last`.
+#[derive(Debug)]
+pub(super) struct Table {
+    pub(super) first: OperationIndex,
+    /// Before `first` while the table has no operation.
+    pub(super) last: OperationPosition,
+    subjects: BTreeMap<Box<[u8]>, Operations>,
+    bytes: usize,
+    log_bytes: u64,
+}
+
+/// The operations of a subject.
+#[derive(Debug)]
+struct Operations {
+    /// They ascend, and there is at least one.
+    indexes: Vec<OperationIndex>,
+    last_time: UnixMicros,
+}
+
+impl Operations {
+    fn at(&self, position: usize) -> Latest {
+        Latest {
+            index: self.indexes[position],
+            time: (position + 1 == self.indexes.len()).then_some(self.last_time),
+        }
+    }
+}
+
+impl Table {
+    pub(super) fn after(last: OperationPosition) -> Self {
+        Self {
+            first: last.index.saturating_add(1),
+            last,
+            subjects: BTreeMap::new(),
+            bytes: 0,
+            log_bytes: 0,
+        }
+    }
+
+    /// Adds a later operation. Those that it skips must have no subject.
+    pub(super) fn add(&mut self, operation: &Operation) {
+        assert!(operation.index > self.last.index, "operations are added in order");
+        let skipped = (operation.index - self.last.index - 1).saturating_mul(SKIPPED_BYTES);
+        let log_bytes = skipped.saturating_add(operation.weight() as u64);
+        self.log_bytes = self.log_bytes.saturating_add(log_bytes);
+        self.last = operation.position();
+        let subject = operation.subject().as_bytes();
+        let Some(attributes) = operation.attributes.as_ref().filter(|_| !subject.is_empty()) else {
+            return;
+        };
+        if let Some(operations) = self.subjects.get_mut(subject) {
+            operations.indexes.push(operation.index);
+            operations.last_time = attributes.time;
+            self.bytes += INDEX_BYTES;
+        } else {
+            let operations = Operations {
+                indexes: vec![operation.index],
+                last_time: attributes.time,
+            };
+            self.subjects.insert(subject.into(), operations);
+            self.bytes += SUBJECT_BYTES + subject.len();
+        }
+    }
+
+    pub(super) fn is_full(&self, limits: Limits) -> bool {
+        self.bytes >= limits.bytes || self.log_bytes >= limits.log_bytes
+    }
+
+    /// The memory that it takes, which is more than its file will.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn has_subjects(&self) -> bool {
+        !self.subjects.is_empty()
+    }
+
+    /// The number of different subjects.
+    pub(super) fn subjects(&self) -> u64 {
+        self.subjects.len() as u64
+    }
+
+    /// The operations, in the order of their subjects and indexes. Only the last of each subject has its time.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&[u8], Latest)> {
+        self.subjects.iter().flat_map(|(subject, operations)| {
+            (0..operations.indexes.len()).map(move |position| (&**subject, operations.at(position)))
+        })
+    }
+
+    pub(super) fn list(&self, page: &mut Page) {
+        let from = (Bound::Included(page.start()), Bound::Unbounded);
+        for (subject, operations) in self.subjects.range::<[u8], _>(from) {
+            if page.begins_after(subject) {
+                continue;
+            }
+            if page.ends_before(subject) {
+                return;
+            }
+            let count = operations
+                .indexes
+                .partition_point(|index| index <= page.operations.end());
+            if let Some(position) = count.checked_sub(1) {
+                page.offer(subject, operations.at(position));
+            }
+        }
+    }
+
+    pub(super) fn search(&self, pattern: &Pattern, visitor: &mut impl Visitor) {
+        let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
+        for (subject, operations) in self.subjects.range::<[u8], _>(from) {
+            if !pattern.matches(subject) || !visitor.wants(self.first, self.last.index) {
+                return;
+            }
+            visitor.offer_all(&operations.indexes);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Compares the index with a search through all operations.
+
+mod format;
+mod lifetimes;
+mod list;
+mod reader;
+
+use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::Operation;
+use raftlog_time::UnixMicros;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+
+use super::filter::InvalidFilter;
+use super::{Direction, Filter, Found, SearchRange};
+
+/// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
+fn append(log: &mut Vec<Operation>, subject: &str, random: &mut ChaCha8Rng) {
+    log.push(Operation {
+        index: OperationIndex(log.len() as u64 + 1),
+        term: Term(1),
+        running_hash: random.random(),
+        data: "x".into(),
+        attributes: Some(Attributes {
+            envelope: Envelope::new(subject, []).unwrap(),
+            hash: random.random_range(1..u64::MAX),
+            time: UnixMicros(1_800_000_000_000_000 + 1_000 * log.len() as u64),
+            ..Attributes::default()
+        }),
+        is_erased: false,
+    });
+}
+
+/// No subject, a frequent subject, long subjects, and many that are rare or begin with each other.
+fn any_subject(random: &mut ChaCha8Rng) -> String {
+    match random.random_range(0..10) {
+        0 => String::new(),
+        1..=3 => "hot".to_owned(),
+        4 => format!("long/{:ü<120}", random.random_range(0..2_000)),
+        _ => format!("orders/{}", random.random_range(0..3_000)),
+    }
+}
+
+fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<Filter>, InvalidFilter> {
+    let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
+    Filter::new(&owned(subjects), &owned(prefixes))
+}
+
+/// A search, and the matches that it should find.
+#[derive(Debug)]
+struct Question {
+    subjects: Vec<String>,
+    prefixes: Vec<String>,
+    range: SearchRange,
+    count: usize,
+}
+
+impl Question {
+    fn any(first: u64, last: u64, random: &mut ChaCha8Rng) -> Self {
+        let mut subjects = Vec::new();
+        let mut prefixes = Vec::new();
+        while subjects.len() + prefixes.len() == 0 || random.random_bool(0.4) {
+            let subject = any_subject(random);
+            match random.random_range(0..3) {
+                _ if subject.is_empty() => {}
+                0 => prefixes.push(subject.chars().take(random.random_range(1..11)).collect()),
+                _ => subjects.push(subject),
+            }
+        }
+        let mut ends = [first, last].map(|end| {
+            OperationIndex(if random.random() {
+                end
+            } else {
+                random.random_range(first..=last)
+            })
+        });
+        ends.sort();
+        let direction = [Direction::Forward, Direction::Backward][random.random_range(0..2)];
+        Self {
+            subjects,
+            prefixes,
+            range: SearchRange::new(ends[0], ends[1], direction).unwrap(),
+            count: [1, 10, 512][random.random_range(0..3)],
+        }
+    }
+
+    fn filter(&self) -> Filter {
+        Filter::new(&self.subjects, &self.prefixes).unwrap().unwrap()
+    }
+
+    /// Checks an answer. Returns whether it names the matches.
+    fn check(&self, found: &Found, log: &[Operation]) -> bool {
+        let start = self.range.at(0);
+        let filter = self.filter();
+        assert!(
+            self.range.within(found.reached, found.reached).is_some(),
+            "{self:?}: {found:?}"
+        );
+        let Some(indexes) = &found.indexes else {
+            return false;
+        };
+        let mut expected = Vec::new();
+        for index in start.min(found.reached).through(start.max(found.reached)) {
+            let subject = log[usize::try_from(index.0).unwrap() - 1].subject();
+            let matches = self.subjects.iter().any(|it| it == subject)
+                || self.prefixes.iter().any(|prefix| subject.starts_with(prefix));
+            assert_eq!(filter.matches(subject.as_bytes()), matches, "{self:?}: {subject}");
+            expected.extend(matches.then_some(index));
+        }
+        if self.range.direction == Direction::Backward {
+            expected.reverse();
+        }
+        assert_eq!(*indexes, expected, "{self:?}");
+        assert!(indexes.len() <= self.count, "{self:?}");
+        true
+    }
+}
+
+#[test]
+fn filters_have_limits() {
+    assert_eq!(filter(&[], &[]), Ok(None));
+    assert!(filter(&["a"; 32], &["$"; 32]).is_ok());
+    assert_eq!(filter(&["a"; 32], &["b"; 33]), Err(InvalidFilter::TooMany(65)));
+    assert_eq!(filter(&["a"], &[""]), Err(InvalidFilter::Empty));
+    for text in ["a\n", &"a".repeat(257)] {
+        assert!(matches!(filter(&[text], &[]), Err(InvalidFilter::Text(_))));
+    }
+}

@@ -1,0 +1,391 @@
+//! The inputs and outputs of a [`super::Node`], its settings and its status.
+
+mod config;
+mod history;
+mod install_snapshot;
+mod response;
+mod status;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_application::consensus::Message;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_storage::{DiskError, Op, OpId, Outcome};
+use raftlog_time::{Time, UnixMicros};
+
+use super::notice::Notice;
+
+pub use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
+
+pub use raftlog_application::proposal::{
+    Committed, Condition, Found, LookupId, Proposal, Refusal, Request, StreamId,
+};
+pub use raftlog_application::replicated_state::Parent;
+pub use raftlog_raft::ReadCounts;
+pub use raftlog_raft::effect::ElectedBy;
+pub use raftlog_raft::ids::RequestId;
+pub use raftlog_raft::membership::Leader;
+pub use raftlog_replicate_log::{
+    FromReplicator, Leading, OperationPosition, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
+    StateSnapshot, WhyRefused,
+};
+
+pub use config::{Bounds, NodeConfig, SnapshotPolicy};
+pub use history::{CopyRequest, HistoryOffer, HistoryState};
+pub use install_snapshot::{
+    InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart,
+};
+pub use response::{
+    BootstrapRefusal, CommittedTable, QueryRefusal, QueryResult, SnapshotRefusal, TakenSnapshot,
+    TransferRefusal, Transferred,
+};
+pub use status::{
+    CheckpointCounts, ConditionUse, ConsumerUse, Disks, KeyUse, MemberProgress, Outline, ReplicatorView,
+    RetainedLog, Role, SessionUse, SnapshotFailure, Soundness, Standing, Status, Unreachable,
+};
+
+/// A message to the replicator.
+pub type ToReplicator = raftlog_replicate_log::ToReplicator<raftlog_replicate_log::PackedOperations>;
+
+/// An event that a node handles.
+#[derive(Debug)]
+pub enum Input {
+    /// The node's deadline has passed.
+    Tick,
+    /// A message from another member. The cluster ID and both member IDs are checked.
+    Message(Message),
+    /// Messages to this member may be lost: the stream broke, or a message was dropped.
+    PeerStreamBroken(MemberId),
+    /// A part of a leader's snapshot. The IDs are checked.
+    InstallSnapshot(InstallSnapshot),
+    /// A follower's response to a part of this leader's snapshot.
+    InstallSnapshotResponse(InstallSnapshotResponse),
+    /// Parts of a snapshot that were sent to this member may be lost.
+    SnapshotStreamBroken(MemberId),
+    /// A request of a client. [`Output::Answer`] answers each of its proposals.
+    Submit(Request),
+    /// The wall clock of this host. It is needed before the first message, and again whenever it may have been set.
+    WallClock(UnixMicros),
+    /// The last measurement of the volume with the data directory.
+    VolumeMeasured {
+        /// Its size.
+        bytes: u64,
+        /// The part that can still be used.
+        free_bytes: u64,
+    },
+    /// Ends the delay before a leader raises the feature level. The status shows the result.
+    RaiseFeatureLevel,
+    /// The answer to [`Output::LookUpSubjects`].
+    SubjectsFound {
+        /// The ID of that output.
+        id: LookupId,
+        /// `None` if the replicator has not answered in time.
+        found: Option<Found>,
+    },
+    /// This stream will send no more proposals: the node can forget it.
+    StreamClosed(StreamId),
+    /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
+    ExecutionAwaited,
+    /// A request for the commit index of this leader, which its replicator then learns without delay. The node first makes sure that it
+    /// still leads, as for a linearizable read. [`Output::CommitIndex`] answers it.
+    AskCommitIndex {
+        /// The request's ID.
+        id: RequestId,
+    },
+    /// The process is about to end. If the feature level stores leases, the node begins no further epoch of consumers, and
+    /// [`Input::TransferLeadership`] stores the leases even if there is no successor.
+    Stopping,
+    /// A request to transfer leadership. [`Output::Transferred`] answers it.
+    TransferLeadership {
+        /// The request's ID.
+        id: RequestId,
+        /// The node that is to lead; `None` for the voter with the most complete log.
+        target: Option<NodeNumber>,
+    },
+    /// A request to change the members of the cluster. [`Output::MembershipChanged`] answers it.
+    ChangeMembership(MembershipChange),
+    /// A member has moved to these addresses. The leader changes the configuration unless another change is in progress.
+    AddressesChanged {
+        /// The member.
+        member: MemberId,
+        /// `HOST:PORT` for nodes.
+        peer_address: String,
+        /// `HOST:PORT` for clients.
+        client_address: String,
+    },
+    /// A leader reports that this node is a member of its cluster.
+    Invited {
+        /// The cluster's ID.
+        cluster_id: ClusterId,
+        /// The cluster's initial members.
+        bootstrap: Vec<Member>,
+        /// The cluster's feature level.
+        level: FeatureLevel,
+    },
+    /// A voter reports that its committed configuration does not list this member.
+    Removed {
+        /// The version of that configuration, which is the index of its entry.
+        version: LogIndex,
+    },
+    /// A request for a snapshot of everything that is executed now. [`Output::SnapshotTaken`] answers it.
+    TakeSnapshot {
+        /// The request's ID.
+        id: RequestId,
+        /// The request times out after this.
+        within: Duration,
+    },
+    /// A request for data of a snapshot. [`Output::SnapshotRead`] answers it.
+    ReadSnapshot {
+        /// The request's ID.
+        id: RequestId,
+        /// The snapshot.
+        snapshot: SnapshotId,
+        /// Offset of the first byte.
+        offset: u64,
+    },
+    /// A query to the executor of this node's replicator. [`Output::QueryAnswered`] answers it.
+    Query(Query),
+    /// The result of an [`Output::Disk`]. Results arrive in the order of the outputs.
+    Disk(OpId, Result<Outcome, DiskError>),
+    /// A request to form a cluster. [`Output::Bootstrapped`] answers it.
+    Bootstrap {
+        /// The request's ID.
+        id: RequestId,
+        /// The new cluster's ID.
+        cluster_id: ClusterId,
+        /// The member that the request is for.
+        to_member: MemberId,
+        /// The initial members.
+        members: Vec<Member>,
+    },
+    /// The answer to an [`Output::AskPeer`].
+    PeerReport {
+        /// The peer's number.
+        node: NodeNumber,
+        /// The peer's state.
+        report: PeerReport,
+    },
+    /// An event of the stream to this node's replicator.
+    Replicator(ReplicatorEvent),
+    /// The answer to [`Output::CopyHistory`].
+    HistoryCopied {
+        /// The ID of the request.
+        id: u64,
+        /// Empty if the member does not have the first operation, or has not answered.
+        operations: raftlog_replicate_log::CopiedOperations,
+    },
+    /// An administrator gives up the operations that the replicator lacks: the member's history then begins with the node's log. It has no
+    /// effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].
+    AcceptHistoryLoss,
+    /// The answer to [`Output::HashOperation`].
+    OperationHashed {
+        /// The ID of that output.
+        id: RequestId,
+        /// `None` if the replicator does not have the operation, or does not answer.
+        hash: Option<u64>,
+    },
+}
+
+/// A query to the executor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    /// The request's ID.
+    pub id: RequestId,
+    /// At most [`raftlog_proto::QUERY_BYTES_MAX`]. Only the executor interprets it.
+    pub query: Bytes,
+    /// The answer may lack committed operations that this node's replicator has not executed.
+    pub allow_stale: bool,
+    /// The query times out at this time.
+    pub until: Time,
+}
+
+/// The state of a peer, for a node that forms or joins a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PeerReport {
+    /// The peer belongs to no cluster.
+    Unformed {
+        /// Its member ID.
+        member_id: MemberId,
+        /// The address that it advertises to peers.
+        peer_address: String,
+        /// The address that it advertises to clients.
+        client_address: String,
+    },
+    /// The peer belongs to no cluster because it was removed from its cluster. No cluster is formed with it.
+    WasRemoved,
+    /// The peer belongs to a cluster.
+    Formed {
+        /// The cluster's ID.
+        cluster_id: ClusterId,
+        /// The members of its current configuration.
+        member_ids: Vec<MemberId>,
+        /// The configuration that formed the cluster, for a listed member that missed it. Empty if the peer does not report it.
+        bootstrap: Vec<Member>,
+    },
+    /// The peer did not answer.
+    Unreachable,
+}
+
+/// An event of the stream to this node's replicator. One stream is open at a time: first `Opened`, then messages, of which the first is the
+/// replicator's position, then `Closed`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReplicatorEvent {
+    /// A stream is open and the node's hello is sent.
+    Opened,
+    /// The replicator sent a message. A [`FromReplicator::Snapshot`] may only follow another while `Node::takes_snapshot` allows it.
+    Received(FromReplicator),
+    /// The stream has taken a [`ToReplicator::Restore`], and has space for the next.
+    RestoreTaken,
+    /// The stream has taken a [`raftlog_replicate_log::ConsumersControl::Load`], and has space for the next.
+    LoadTaken,
+    /// Whether clients watch the replicator. On a new stream, none do.
+    Watched(bool),
+    /// The runtime has compared the state machine with those of the other members.
+    Compared(Compared),
+    /// Either side has ended the stream.
+    Closed,
+}
+
+/// How this member's state machine compares with those of the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Compared {
+    /// An operation for which a majority agrees on another result.
+    pub minority_at: Option<OperationIndex>,
+    /// When this member last reached a quorum, no other state machine was [`Soundness::Sound`], and none has been since.
+    pub no_other_is_sound: bool,
+}
+
+/// How a node ends the stream to its replicator. The runtime prints the reason in the node's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StreamEnd {
+    /// The current transfer cannot continue. The runtime opens another stream at once.
+    StartOver {
+        /// The reason.
+        why: String,
+    },
+    /// Node and replicator do not belong together, or the replicator violated the protocol. The runtime tries again later.
+    Close {
+        /// The reason.
+        why: String,
+    },
+}
+
+/// An action for the caller of a node. Outputs are carried out in order.
+#[derive(Debug)]
+pub enum Output {
+    /// Execute this operation on the disk. [`Input::Disk`] returns the result. Only a few operations are pending at a time.
+    Disk(OpId, Op),
+    /// Send this message to another member of the configuration.
+    Send(Message),
+    /// Send this part of a snapshot to a follower.
+    InstallSnapshot(InstallSnapshot),
+    /// Send this response to the leader whose snapshot is being installed.
+    InstallSnapshotResponse(InstallSnapshotResponse),
+    /// The answer to a proposal.
+    Answer {
+        /// The proposal's ID.
+        id: RequestId,
+        /// Whether it was committed.
+        result: Result<Committed, Refusal>,
+    },
+    /// The answer to [`Input::AskCommitIndex`].
+    CommitIndex {
+        /// The request's ID.
+        id: RequestId,
+        /// The last committed operation; `None` if this node does not lead.
+        index: Option<OperationIndex>,
+    },
+    /// The answer to [`Input::TransferLeadership`].
+    Transferred {
+        /// The request's ID.
+        id: RequestId,
+        /// Whether leadership was transferred.
+        result: Result<Transferred, TransferRefusal>,
+    },
+    /// The answer to [`Input::ChangeMembership`].
+    MembershipChanged {
+        /// The request's ID.
+        id: RequestId,
+        /// The configuration that resulted from the change, or would result from it if it is a dry run.
+        result: Result<Configuration, ChangeRefusal>,
+    },
+    /// The answer to [`Input::TakeSnapshot`].
+    SnapshotTaken {
+        /// The request's ID.
+        id: RequestId,
+        /// A snapshot on disk with all operations that were executed when the request arrived.
+        result: Result<TakenSnapshot, SnapshotRefusal>,
+    },
+    /// The answer to [`Input::ReadSnapshot`].
+    SnapshotRead {
+        /// The request's ID.
+        id: RequestId,
+        /// The data from the requested offset to the end of the chunk on disk; `None` if the snapshot was removed.
+        data: Option<Bytes>,
+    },
+    /// The answer to [`Input::Query`].
+    QueryAnswered {
+        /// The query's ID.
+        id: RequestId,
+        /// The executor's answer, or why there is none.
+        result: Result<QueryResult, QueryRefusal>,
+    },
+    /// The answer to [`Input::Bootstrap`]. If it was accepted, the membership is on disk.
+    Bootstrapped {
+        /// The request's ID.
+        id: RequestId,
+        /// Whether it was accepted.
+        result: Result<(), BootstrapRefusal>,
+    },
+    /// Ask this peer for its state. [`Input::PeerReport`] returns it, within about a second.
+    AskPeer {
+        /// The peer's number.
+        node: NodeNumber,
+        /// The peer's address.
+        address: String,
+    },
+    /// Send a bootstrap request to this peer. The result is not reported back: a peer that missed the request finds the cluster when it
+    /// asks its own peers.
+    SendBootstrap {
+        /// The peer's number.
+        node: NodeNumber,
+        /// The peer's address.
+        address: String,
+        /// The new cluster's ID.
+        cluster_id: ClusterId,
+        /// The member that the request is for.
+        to_member: MemberId,
+        /// The initial members.
+        members: Vec<Member>,
+    },
+    /// Send this request. [`Input::HistoryCopied`] has to answer it, also after a failure.
+    CopyHistory(Box<CopyRequest>),
+    /// To this node's own replicator.
+    Replicator(ToReplicator),
+    /// Ask the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits until
+    /// [`Input::OperationHashed`] answers.
+    HashOperation {
+        /// The ID of the proposal.
+        id: RequestId,
+        /// The operation whose sequence it repeats.
+        index: OperationIndex,
+    },
+    /// Ask the replicator for the last operations of subjects. Submissions wait until [`Input::SubjectsFound`] answers.
+    LookUpSubjects {
+        /// Number of the lookup.
+        id: LookupId,
+        /// The search has to reach this operation, which is committed.
+        through: OperationIndex,
+        /// One for each subject.
+        conditions: Vec<Condition>,
+    },
+    /// End the stream to this node's replicator after the messages that are already queued.
+    EndReplicatorStream(StreamEnd),
+    /// Print this line in the node's log.
+    Notice(Notice),
+    /// Print this reason on stderr and exit with code 1: the node must not continue.
+    Stop(String),
+}

@@ -1,0 +1,229 @@
+//! From feature level 5 on, a member with `retain_all` *moves* its history: the replicator has the only copy of old operations.
+//!
+//! No member has a gap. The node gives up or skips an operation only once its own replicator has fsynced it, and has promised to keep
+//! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
+//! [`ClusterMember::may_give_up`] for compaction, and [`Gate`] for the snapshots of a leader.
+
+use raftlog_application::replicated_state::Parent;
+use raftlog_planted::plant;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::membership::Member;
+use raftlog_raft::message::LogPosition;
+use raftlog_replicate_log::CopiedOperations;
+use raftlog_storage::snapshots::Manifest;
+
+use super::ClusterMember;
+use crate::api::{HistoryOffer, HistoryState, Output};
+use crate::history_file::HistoryStart;
+use crate::snapshot::contents::{self, Contents};
+use crate::snapshot::gate::Gate;
+use crate::store::Store;
+
+/// A leader's snapshot that would skip operations. It outlasts the transfer, so that a copy goes on without a leader.
+#[derive(Debug)]
+pub(super) struct Awaited {
+    entry: LogPosition,
+    pub(super) operation: OperationIndex,
+    pub(super) offer: Option<Box<HistoryOffer>>,
+    /// The commit index at the time of the offer. Once it moves, the snapshot is installed, or another leader sends entries.
+    commit: LogIndex,
+}
+
+impl ClusterMember {
+    fn offer(&self) -> Option<&HistoryOffer> {
+        self.transfers.awaited.as_ref()?.offer.as_deref()
+    }
+
+    /// The cluster that this cluster was recovered from.
+    pub(super) fn parent(&self) -> Option<Parent> {
+        self.offer()
+            .map_or(self.raft.log().replicated_state().parent, |offer| offer.parent)
+    }
+
+    /// The facts that this leader sends with the offer of a snapshot.
+    pub(super) fn history_offer(&self, store: &Store) -> Option<Box<HistoryOffer>> {
+        let state = self.raft.log().replicated_state();
+        Some(Box::new(HistoryOffer {
+            start: store.history.stored()?,
+            configuration: state.configuration.clone(),
+            parent: state.parent,
+            executed_by_parent: state.executed_by_parent(),
+        }))
+    }
+
+    /// Notes the snapshot that the receiver has accepted last.
+    pub(super) fn snapshot_accepted(&mut self, manifest: &Manifest, offer: Option<Box<HistoryOffer>>) {
+        let entry = contents::position(manifest);
+        let skipping = Contents::of(manifest).ok().filter(|_| !self.raft.holds(entry));
+        self.transfers.awaited = skipping.map(|contents| Awaited {
+            entry,
+            operation: contents.position.index,
+            offer,
+            commit: self.raft.commit(),
+        });
+    }
+
+    /// The gate for a snapshot that comes with this offer, or else for the awaited one.
+    pub(super) fn gate(&self, offer: Option<&HistoryOffer>, store: &Store) -> Gate {
+        let offer = offer.or(self.offer());
+        let will_move =
+            offer.is_some() && self.raft.config().retain_all && !self.replicator.feed.drops_history();
+        if !will_move && store.history.stored().is_none() && !store.history.is_changing() {
+            return Gate::Log;
+        }
+        Gate::Replicator {
+            kept_through: self.kept_through(store),
+            offered_after: offer.map_or(OperationIndex(0), |offer| offer.start.position.index),
+        }
+    }
+
+    /// The replicator has the member's history up to this operation on its disk.
+    fn kept_through(&self, store: &Store) -> Option<OperationIndex> {
+        let start = store.history.stored().filter(|_| !store.history.is_changing())?;
+        Some(
+            self.replicator
+                .feed
+                .kept_after(start.position.index)?
+                .kept_through,
+        )
+    }
+
+    /// Whether the log on disk may be compacted up to this operation.
+    pub(super) fn may_give_up(&self, operation: OperationIndex, store: &Store) -> bool {
+        if store.history.stored().is_none() {
+            return !self.raft.config().retain_all;
+        }
+        plant!(self.raft.config().planted, CompactedBeforeKept, return true);
+        let damaged = self
+            .replicator
+            .feed
+            .reported_progress()
+            .history
+            .and_then(|kept| kept.damaged);
+        let has_intact_copy =
+            damaged.is_some_and(|chunk| chunk.last > self.raft.history_start().operation_index);
+        Some(operation) <= self.kept_through(store) && !has_intact_copy
+    }
+
+    /// Records that the history moves, once the node has something to give up or to skip. Ends that if neither process keeps it.
+    pub(super) fn record_history_start(&mut self, store: &mut Store) {
+        let is_under_way = self.transfers.receiver.is_under_way();
+        self.transfers
+            .awaited
+            .take_if(|awaited| awaited.commit != self.raft.commit() && !is_under_way);
+        if self.raft.config().retain_all {
+            if let Some(start) = self.wanted_start(store)
+                && self.replicator.feed.kept_after(start.position.index).is_some()
+            {
+                store.history.set(Some(start));
+            }
+        } else if self.replicator.feed.drops_history() {
+            store.history.set(None);
+        }
+        self.raft
+            .set_history_moved(store.history.stored().map(|start| start.entry));
+    }
+
+    /// The start to record; `None` while there is no reason to move the history.
+    fn wanted_start(&self, store: &Store) -> Option<HistoryStart> {
+        let own = store.history.stored().or_else(|| store.start_of_log())?;
+        match &self.transfers.awaited {
+            Some(Awaited {
+                entry,
+                offer: Some(offer),
+                ..
+            }) => {
+                // The leader has made sure that no voter has an older history.
+                let has_nothing_to_lose = !self.raft.leaves_gap(*entry);
+                Some(if has_nothing_to_lose && offer.start.entry > own.entry {
+                    offer.start
+                } else {
+                    own
+                })
+            }
+            _ => (self.raft.log().base().position.index > own.entry).then_some(own),
+        }
+    }
+
+    /// The members to copy from. The leader comes last, because it has the most other work.
+    pub(super) fn copy_sources(&self) -> Vec<Member> {
+        let own = self.raft.configuration();
+        let configuration = self.offer().map_or(own, |offer| &offer.configuration);
+        plant!(self.raft.config().planted, CopiesFromOwnConfiguration, let configuration = own);
+        let mut sources = configuration.members().to_vec();
+        sources.retain(|member| member.id != self.raft.id());
+        sources.sort_by_key(|member| Some(member.id) == self.raft.leader());
+        sources
+    }
+
+    pub(crate) fn history_copied(&mut self, id: u64, operations: CopiedOperations, store: &Store) {
+        // A member that lags would bring back data that this member has reported as erased.
+        let obeys = operations.source_commit >= self.erasing.unwrap_or(store.erased_through());
+        plant!(self.raft.config().planted, ErasedDataCopiedBack, let obeys = true);
+        let operations = if obeys {
+            operations
+        } else {
+            CopiedOperations::default()
+        };
+        self.replicator.feed.copied(id, operations);
+    }
+
+    /// Notes whether the member has its whole history, and logs the beginning of a copy.
+    pub(super) fn observe_history(&mut self, store: &Store, outputs: &mut Vec<Output>) {
+        let state = self.judge_history(store);
+        // The range is empty if an empty replicator only skips to the start of the history, as after an accepted loss.
+        if let HistoryState::Copying { reached, target, .. } = state
+            && reached < target
+            && !matches!(self.history, HistoryState::Copying { .. })
+        {
+            outputs.push(self.notice(format!(
+                "copies the operations after {reached} up to {target} from other members"
+            )));
+        }
+        self.history = state;
+    }
+
+    fn judge_history(&self, store: &Store) -> HistoryState {
+        let feed = &self.replicator.feed;
+        let Some(start) = store.history.stored() else {
+            if !self.raft.config().retain_all {
+                return HistoryState::NotKept;
+            }
+            let must_move = self.offer().and_then(|_| self.wanted_start(store));
+            let cannot_move = must_move.is_some_and(|start| feed.begins_later_than(start.position.index));
+            return if cannot_move {
+                HistoryState::Lacking
+            } else {
+                HistoryState::InLog
+            };
+        };
+        if let Some(copying) = feed.copying() {
+            return copying;
+        }
+        if feed.gap().is_some() || feed.drops_history() || feed.begins_later_than(start.position.index) {
+            return HistoryState::Lacking;
+        }
+        match feed.kept_after(start.position.index) {
+            Some(kept) if kept.damaged.is_some() => HistoryState::Damaged,
+            Some(kept) if kept.kept_through >= self.raft.history_start().operation_index => {
+                HistoryState::InReplicator
+            }
+            _ => HistoryState::Unknown,
+        }
+    }
+
+    /// See [`Input::AcceptHistoryLoss`](crate::Input::AcceptHistoryLoss).
+    pub(crate) fn accept_history_loss(&mut self, store: &mut Store, outputs: &mut Vec<Output>) {
+        let is_lost = matches!(
+            self.history,
+            HistoryState::Lacking | HistoryState::Copying { is_stalled: true, .. }
+        );
+        if is_lost && store.history.stored().is_some() && !store.history.is_changing() {
+            store.history.set(None);
+            let first = self.raft.history_start().operation_index + 1;
+            outputs.push(self.notice(format!(
+                "keeps all operations from index {first} on: an administrator has given up earlier operations"
+            )));
+        }
+    }
+}

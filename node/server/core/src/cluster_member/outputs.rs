@@ -1,0 +1,156 @@
+//! The leader asks its replicator for the [outputs](raftlog_application::outputs) that its log lacks, and appends them.
+//!
+//! The request stands until there are outputs, so a new output needs no round trip between node and replicator. The leader asks again
+//! whenever its term, the number of outputs in its log, or the stream has changed.
+
+use std::time::Duration;
+
+use raftlog_application::Replica;
+use raftlog_planted::plant;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicate_log::Outputs;
+use raftlog_time::Time;
+
+use crate::api::{Output, Soundness, ToReplicator};
+use crate::feed::Feed;
+use crate::notice::Notice;
+
+/// The wait after a state machine has not provided an output that it had reported. It may have restarted in between.
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct OutputRequests {
+    /// The term of the last request on this stream, and the number after which it asked.
+    asked: Option<(Term, u64)>,
+    /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
+    /// it, its queue may have outputs that the log has from another version, under other numbers.
+    inherited: Option<(Term, OperationIndex)>,
+    /// The last answer, until it is appended or outdated.
+    answer: Option<Outputs>,
+    /// When the last request is repeated, because its answer had no output.
+    retry: Option<Time>,
+    /// The number of the last output that a log line has reported as missing.
+    missing: u64,
+    /// The number of outputs in the log at the last log line about a state machine that has lost count of them.
+    miscounted: u64,
+}
+
+impl OutputRequests {
+    /// Forgets the last request, because a new stream to the replicator does not know it.
+    pub(super) fn stream_opened(&mut self, raft: &Replica) {
+        self.inherited = None;
+        plant!(raft.config().planted, OutputsAskedOnce, return);
+        self.asked = None;
+    }
+
+    pub(super) fn received(&mut self, outputs: Outputs) {
+        self.answer = Some(outputs);
+    }
+
+    /// Whether this leader waits for its state machine to emit outputs.
+    pub(super) fn is_asking(&self) -> bool {
+        self.asked.is_some()
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.retry.unwrap_or(Time::NEVER)
+    }
+
+    /// Appends the replicator's answer if it may, or else asks if that is due. Returns whether it has appended. The parameter `outputs`
+    /// collects the actions of the node, and not the outputs of the state machine.
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        feed: &Feed,
+        soundness: Soundness,
+        raft: &mut Replica,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
+        // A wrong output would stay in the log for good. So a state machine that differs leaves outputs to the next leader, if there is
+        // one.
+        let awaits_successor = soundness == Soundness::Differs && has_successor(now, raft);
+        let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
+            self.asked = None;
+            self.answer = None;
+            self.retry = None;
+            return false;
+        };
+        self.inherited.take_if(|(term, _)| *term != raft.term());
+        let (_, inherited) = *self
+            .inherited
+            .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
+        match self.answer.take().filter(|answer| answer.after == after) {
+            Some(Outputs {
+                operations: Some(operations),
+                ..
+            }) => {
+                if raft.append_outputs(now, after, &operations) {
+                    return true;
+                }
+                self.answer = Some(Outputs {
+                    after,
+                    operations: Some(operations),
+                });
+            }
+            Some(_) => self.note_missing(now, after + 1, raft, outputs),
+            None => {}
+        }
+        if self.retry.take_if(|at| now >= *at).is_some() {
+            self.asked = None;
+        }
+        // A replicator whose state machine emits nothing gets no request.
+        let progress = feed.reported_progress();
+        if progress.last_output > 0 && feed.is_fed() && progress.executed_index >= inherited {
+            let has_applied_all = progress.executed_index == raft.log().replicated_state().operation_index;
+            if has_applied_all && progress.last_output < after {
+                self.note_miscount(progress.last_output, after, raft, outputs);
+            }
+            let request = (raft.term(), after);
+            if self.asked != Some(request) {
+                self.asked = Some(request);
+                outputs.push(Output::Replicator(ToReplicator::OutputsWanted { after }));
+            }
+        }
+        false
+    }
+
+    /// Logs that the state machine has lost count. Each output in the log uses up a number, so a state that includes the whole log cannot
+    /// be at a lower number.
+    fn note_miscount(&mut self, last: u64, appended: u64, raft: &Replica, outputs: &mut Vec<Output>) {
+        if self.miscounted != appended {
+            self.miscounted = appended;
+            outputs.push(Output::Notice(Notice::Warning {
+                node: raft.config().node,
+                what: format!(
+                    "skips the new outputs of its state machine up to number {appended}, which the log has already: the state has lost \
+                     count, and is at number {last}. A version without outputs may have written its snapshot; if not, run raftctl \
+                     state-machine test --operations FILE -- COMMAND"
+                ),
+            }));
+        }
+    }
+
+    fn note_missing(&mut self, now: Time, number: u64, raft: &Replica, outputs: &mut Vec<Output>) {
+        self.retry = Some(now + RETRY);
+        if self.missing != number {
+            self.missing = number;
+            outputs.push(Output::Notice(Notice::Warning {
+                node: raft.config().node,
+                what: format!(
+                    "cannot append output {number}, which its state machine has reported but does not provide; trying again. If that \
+                     lasts, run raftctl state-machine test --operations FILE -- COMMAND"
+                ),
+            }));
+        }
+    }
+}
+
+/// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to answer.
+fn has_successor(now: Time, raft: &Replica) -> bool {
+    raft.progress().any(|(id, follower)| {
+        let is_voter = raft.configuration().is_voter(id);
+        let is_alive = now < follower.acknowledged.at + raft.config().election_timeout_max;
+        let keeps_up = raft.is_caught_up(now, id) || !follower.has_answered();
+        is_voter && is_alive && keeps_up && !follower.execution.fails && !raft.has_full_log(id)
+    })
+}

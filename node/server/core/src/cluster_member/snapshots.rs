@@ -1,0 +1,185 @@
+//! Snapshots that this member takes, and reads of those on its disk.
+
+use std::time::Duration;
+
+use raftlog_raft::ids::{OperationIndex, RequestId};
+use raftlog_raft::message::NO_SNAPSHOT_HELPS;
+use raftlog_replicate_log::STATE_HEADER_BYTES;
+use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
+use raftlog_time::{Time, UnixMicros};
+
+use super::log_io::{ReadPurpose, ReadRange};
+use super::snapshot_reads::Reader;
+use super::{ClusterMember, view};
+use crate::api::{Output, SnapshotId, Soundness};
+use crate::notice::Notice;
+use crate::snapshot::builder::{Situation, Step, whole_submissions};
+use crate::store::Store;
+
+const STATE_DIFFERS: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
+
+impl ClusterMember {
+    /// Takes a request for a snapshot of everything that is executed now.
+    pub(crate) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
+        let feed = &self.replicator.feed;
+        let mut executed = feed.executed_by_now();
+        // A replicator that keeps up would have executed the commits whose report is delayed.
+        if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
+            executed = executed.map(|_| view(&self.raft).committed());
+        }
+        let executed = executed.map(|executed| whole_submissions(self.raft.log(), executed));
+        let situation = Situation::of(&self.raft, &self.log_retention.size, feed.executed());
+        let checkpoint = executed.map(|executed| situation.last_checkpoint_with(executed));
+        self.snapshot_builder
+            .request(now, id, within, executed.zip(checkpoint));
+    }
+
+    pub(crate) fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
+        self.snapshot_builder.last_before(time)
+    }
+
+    /// Takes a client's request for data of a snapshot.
+    pub(crate) fn read_snapshot(
+        &mut self,
+        id: RequestId,
+        snapshot: SnapshotId,
+        offset: u64,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !self
+            .snapshot_reads
+            .download(id, snapshot, offset, &mut store.snapshots)
+        {
+            outputs.push(Output::SnapshotRead { id, data: None });
+        }
+    }
+
+    /// Takes an event of the snapshots on disk.
+    pub(crate) fn snapshot_event(
+        &mut self,
+        now: Time,
+        event: SnapshotEvent,
+        store: &Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (id, data) = match event {
+            SnapshotEvent::Saved(index) => {
+                if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
+                    self.replicator.has_saved_state =
+                        self.replicator.soundness() != Soundness::NoStateMachine;
+                    let bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
+                    outputs.push(Output::Notice(Notice::SnapshotTaken {
+                        node: self.raft.config().node,
+                        index,
+                        bytes,
+                        took,
+                    }));
+                }
+                return;
+            }
+            SnapshotEvent::Full(_) => return self.schedule_disk_retry(now, store),
+            SnapshotEvent::Fsynced(_) => return,
+            SnapshotEvent::Read { id, data } => (id, Some(data)),
+            SnapshotEvent::Gone { id } => (id, None),
+            SnapshotEvent::Corrupt { id, corruption } => {
+                outputs.push(self.warning(format!("goes on without a snapshot: {corruption}")));
+                let lost = store.lost_history(corruption.index, self.raft.log());
+                outputs.extend(lost.map(|line| self.warning(line)));
+                (id, None)
+            }
+        };
+        match self.snapshot_reads.read_done(id) {
+            Some(Reader::Replicator) => self.replicator.feed.state_read(data),
+            Some(Reader::Client(id)) => outputs.push(Output::SnapshotRead { id, data }),
+            None => {}
+        }
+    }
+
+    /// Whether the next snapshot takes the place of a snapshot that a member is receiving, whose transfer would begin again.
+    fn would_displace_sent_snapshot(&self, store: &Store) -> bool {
+        let is_next_displaced = store.snapshots.manifests().count() >= SNAPSHOTS_MAX;
+        let oldest = store.snapshots.manifests().next().filter(|_| is_next_displaced);
+        oldest.is_some_and(|oldest| {
+            let mut receivers = self.transfers.sender.receivers(oldest.index);
+            receivers.any(|member| self.catching_up.is_kept_for(member))
+        })
+    }
+
+    /// Whether a follower that still answers has requested a snapshot of this leader.
+    fn is_snapshot_wanted(&self, now: Time) -> bool {
+        let silence_max = self.raft.config().election_timeout_max;
+        let mut followers = self.raft.progress();
+        followers.any(|(_, follower)| {
+            follower
+                .reported
+                .wants_snapshot_after
+                .is_some_and(|after| after != NO_SNAPSHOT_HELPS)
+                && now < follower.acknowledged.at + silence_max
+        })
+    }
+
+    /// Whether a state machine was added after the newest snapshot. Without the whole history, a new member could not build its state.
+    fn lacks_state(&self, store: &Store) -> bool {
+        self.replicator.soundness().answers()
+            && !self.replicator.has_saved_state
+            && !self.raft.config().retain_all
+            && store
+                .newest_contents()
+                .is_some_and(|(_, contents)| contents.state_bytes == STATE_HEADER_BYTES as u64)
+    }
+
+    /// Continues the snapshot that is being built, or begins a snapshot. Returns whether entries were read from memory, so that there may
+    /// be more to do.
+    pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+        let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
+        if would_spoil {
+            self.snapshot_builder.refuse_requests(STATE_DIFFERS);
+        }
+        let responses = self.snapshot_builder.responses(&store.snapshots);
+        outputs.extend(
+            responses
+                .into_iter()
+                .map(|(id, result)| Output::SnapshotTaken { id, result }),
+        );
+        if self.transfers.receiver.is_under_way() {
+            return false;
+        }
+        let is_nearly_full = self.log_retention.is_nearly_full();
+        let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
+        let can_wait = !is_needed && self.log_retention.has_space_for_checkpoints();
+        let situation = Situation {
+            only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full
+                || would_spoil && can_wait,
+            is_needed,
+            lacks_state: self.lacks_state(store),
+            moves_history: self.moves_history(store),
+            entry_to_erase: self.entry_to_erase(store),
+            ..Situation::of(
+                &self.raft,
+                &self.log_retention.size,
+                self.replicator.feed.executed(),
+            )
+        };
+        let mut has_read = false;
+        for step in self.snapshot_builder.poll(situation, &mut store.snapshots, now) {
+            match step {
+                Step::Send(message) => outputs.push(Output::Replicator(message)),
+                Step::Read {
+                    first,
+                    last,
+                    bytes_max,
+                } => {
+                    let range = ReadRange {
+                        first,
+                        last,
+                        bytes_max,
+                    };
+                    has_read |= self.read(now, ReadPurpose::BuildSnapshot, range, store);
+                }
+                Step::Refuse(why) => self.close_stream(why, store, outputs),
+            }
+        }
+        has_read
+    }
+}

@@ -1,0 +1,134 @@
+//! Informs a replicator that executes only while its node leads whether the node leads, and of the execution mark: how far the
+//! replicators of leaders have executed according to the log. The replicator continues after the mark. So it never receives a mark above
+//! the commit index that it knows.
+
+use anyhow::bail;
+use raftlog_application::consensus::Log;
+use raftlog_planted::plant;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::ParkingReport;
+
+use super::parking::ParkingFeed;
+use super::{Feed, State, Step, View};
+use crate::api::{Leading, ToReplicator};
+
+impl Feed {
+    /// Whether the replicator executes only while its node leads.
+    pub(crate) fn is_on_leader(&self) -> bool {
+        self.leading.is_some()
+    }
+
+    /// The last operation that is durably executed, while the replicator is fed: after a crash the replicator still knows it, and so does
+    /// the replicator of the next leader.
+    pub(crate) fn executed(&self) -> Option<OperationIndex> {
+        let durable = self.progress.durable_executed_index;
+        let executed = self
+            .leading
+            .map_or(durable, |leading| durable.min(leading.execute_after));
+        self.is_fed().then_some(executed)
+    }
+
+    /// The last operation that the replicator has executed, durably or not, while it is fed.
+    pub(crate) fn executed_by_now(&self) -> Option<OperationIndex> {
+        let executed = self.progress.executed_index;
+        let executed = match self.leading {
+            // The replicator has not reported progress since it received the latest message about leadership. Its earlier progress
+            // may exceed the mark that it continues after.
+            Some(leading) if leading.leads != self.progress.leading_term => {
+                executed.min(leading.execute_after)
+            }
+            _ => executed,
+        };
+        self.is_fed().then_some(executed)
+    }
+
+    /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
+    pub(crate) fn executed_for_all(&self, view: View<'_>) -> Option<OperationIndex> {
+        let term = view.executes_in?;
+        let leading = self.leading.filter(|_| self.is_fed())?;
+        if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
+            return None;
+        }
+        // A mark also records the latest report of parked operations, so that must be the report on which this progress depends.
+        if !self.parking.has_version(self.progress.parking_version) {
+            return None;
+        }
+        let executed = self.progress.durable_executed_index;
+        plant!(view.planted, MarkedBeforeExecuted, let executed = self.progress.commit_index);
+        Some(executed.min(view.committed()))
+    }
+
+    /// Takes a report of the replicator. The error is its violation of the protocol.
+    pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> anyhow::Result<()> {
+        let last = report.set.last();
+        let committed = view.committed();
+        if last > committed {
+            bail!("the replicator has parked operation {last}, but the commit index is {committed}");
+        }
+        self.parking.reported(report);
+        Ok(())
+    }
+
+    /// The replicator's report of parked operations, if the log does not record it yet.
+    pub(crate) fn unrecorded_parking(&self, log: &Log) -> Option<&ParkingReport> {
+        self.parking.unrecorded(log)
+    }
+
+    pub(crate) fn parking_recorded(&mut self) {
+        self.parking.recorded();
+    }
+
+    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit. These were
+    /// executed before this cluster began.
+    pub(super) fn send_executed_by_parent(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
+            return;
+        }
+        let own = view.log.replicated_state().executed_by_parent();
+        let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
+        if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
+            self.executed_by_parent = execute_after;
+            steps.push(Step::Send(ToReplicator::Leading(Leading {
+                leads: None,
+                execute_after,
+            })));
+        }
+    }
+
+    /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages
+    /// do not pile up for a replicator that does not read them.
+    pub(super) fn send_leading(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        let State::Feeding(feeding) = &self.state else {
+            return;
+        };
+        let Some(last) = self.leading else { return };
+        let known = feeding.commit_sent();
+        let knows_parking = self.level >= Some(FeatureLevel::ATTRIBUTES);
+        // A replicator must know all marked operations before it begins to execute.
+        let leads = view.executes_in.filter(|&term| {
+            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_epoch(view.log, known))
+        });
+        if leads.is_some() && leads != last.leads {
+            self.parking.begin_epoch();
+        } else if leads.is_some() && !view.log.state().has_uncommitted_mark() {
+            // Every mark is committed, and with them the last report of parked operations that the log has.
+            self.parking.confirm();
+        }
+        let now = Leading {
+            leads,
+            execute_after: view.mark.min(known),
+        };
+        let has_parking = knows_parking && self.parking.has_news(view.log, known);
+        let has_news = now.execute_after > last.execute_after || has_parking;
+        let has_reached_last = self.progress.executed_index >= last.execute_after;
+        if now.leads != last.leads || (has_news && has_reached_last) {
+            if has_parking {
+                let parking = self.parking.next_message(view.log, known);
+                steps.push(Step::Send(ToReplicator::Parking(parking)));
+            }
+            self.leading = Some(now);
+            steps.push(Step::Send(ToReplicator::Leading(now)));
+        }
+    }
+}

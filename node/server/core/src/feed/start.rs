@@ -1,0 +1,304 @@
+//! Decides where a replicator continues, by comparing its log with the node's.
+
+use raftlog_application::entry::Entry;
+use raftlog_planted::plant;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::log::Base;
+use raftlog_replicate_log::Operation;
+
+use super::feeding::Feeding;
+use super::read_back::ReadBack;
+use super::restoring::Restoring;
+use super::{Feed, State, Step, View};
+use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, ToReplicator};
+
+/// Why it is not decided where the replicator continues.
+enum Obstacle {
+    /// This entry has to be read back from disk first.
+    Unread(LogIndex),
+    /// The replicator has committed another operation at this position than the cluster.
+    Differs(OperationPosition),
+    /// The replicator lacks compacted operations, and no usable snapshot covers them.
+    NoSnapshot,
+    /// The replicator keeps all operations, and a snapshot would leave a gap in them.
+    Gap,
+}
+
+/// The result of comparing a position in the replicator's log with the node's.
+enum Comparison {
+    Equal,
+    Different,
+    /// This entry has to be read back from disk first.
+    Unread(LogIndex),
+    /// The node's log begins after it.
+    Compacted,
+}
+
+impl Feed {
+    /// Tells the replicator where it continues, or closes the stream if it cannot.
+    pub(super) fn compare(&mut self, mut view: View<'_>, steps: &mut Vec<Step>) {
+        let State::Comparing {
+            position,
+            was_told_to_wait,
+        } = self.state
+        else {
+            return;
+        };
+        if !self.is_own_cluster(&position, view) {
+            let why = format!(
+                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or, if you can lose the \
+                 other cluster's history, an empty folder; keep the old one, which may be the only copy of that history",
+                position.cluster_id.map_or_else(String::new, |id| id.to_string()),
+                self.cluster
+            );
+            return self.close(why, steps);
+        }
+        if self.begin_copy(&position, view, steps) {
+            return;
+        }
+        // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there
+        // first.
+        let newest = view.snapshot.map(|(_, contents)| contents.position.index);
+        self.awaits_leaders_snapshot = position.awaits_snapshot && !self.has_newest_snapshot;
+        let gets_newest = position.awaits_snapshot
+            && self.has_newest_snapshot
+            && newest.is_some_and(|newest| newest > position.executed.index);
+        let snapshot_follows = gets_newest || self.awaits_leaders_snapshot;
+        let needs_state = position.needs_state || gets_newest;
+        self.restores_at =
+            newest.filter(|&newest| needs_state && position.retain_all && newest > position.commit.index);
+        let needs_state = needs_state && self.restores_at.is_none();
+        if !needs_state {
+            view.snapshot = view.first_snapshot.or(view.snapshot);
+        }
+        match find_start(
+            &Position {
+                needs_state,
+                ..position
+            },
+            view,
+            &self.read_back,
+        ) {
+            Ok(StartAction::WaitUntil(_)) if was_told_to_wait => {}
+            Ok(action) => self.start(position, action, snapshot_follows, view, steps),
+            Err(Obstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
+            Err(Obstacle::Differs(position)) => {
+                let why = difference(position, view, &self.read_back);
+                self.close(why, steps);
+            }
+            Err(Obstacle::Gap) => {
+                let why = format!(
+                    "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
+                     they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
+                     with 'raftctl member replace NODE'; keep the old directory",
+                    position.commit.index,
+                    view.start.operation_index + 1
+                );
+                self.gap = Some(why.clone());
+                self.close(why, steps);
+            }
+            Err(Obstacle::NoSnapshot) => {
+                let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
+                           another member's log; if you can lose the operations that no other member has, replace this member with \
+                           'raftctl member replace NODE'";
+                self.close(why.to_owned(), steps);
+            }
+        }
+    }
+
+    /// Whether the replicator's data belong to this cluster, or to the cluster that this cluster was recovered from and to no later
+    /// operation than the last that both share.
+    pub(super) fn is_own_cluster(&self, position: &Position, view: View<'_>) -> bool {
+        let shared = view
+            .parent()
+            .filter(|parent| position.commit.index <= parent.operation_index);
+        position.cluster_id.is_none_or(|cluster| {
+            cluster == self.cluster || shared.is_some_and(|parent| parent.cluster == cluster)
+        })
+    }
+
+    fn start(
+        &mut self,
+        position: Position,
+        action: StartAction,
+        snapshot_follows: bool,
+        view: View<'_>,
+        steps: &mut Vec<Step>,
+    ) {
+        let commit = view.committed();
+        let feeding = |agreed| {
+            State::Feeding(Feeding::after(
+                agreed,
+                commit,
+                entry_to_feed(agreed, view, &self.read_back),
+            ))
+        };
+        self.gap = None;
+        self.state = match (action, view.snapshot) {
+            (StartAction::WaitUntil(_), _) => State::Comparing {
+                position,
+                was_told_to_wait: true,
+            },
+            (StartAction::Restore(_), Some((last, contents))) => {
+                State::Restoring(Restoring::new(last, contents))
+            }
+            (StartAction::Restore(_), None) => unreachable!("only an existing snapshot is restored"),
+            (StartAction::BeginAfter(_), _) => unreachable!("only a copy begins without a snapshot"),
+            (StartAction::CutTo(index), _) => feeding(index),
+            (StartAction::ResumeFrom(next), _) => feeding(next - 1),
+        };
+        if matches!(action, StartAction::Restore(_)) && !snapshot_follows {
+            self.restores_at = None;
+        }
+        if !matches!(action, StartAction::WaitUntil(_)) {
+            // These entries were read to compare positions, and need not be the next to feed.
+            self.read_back.clear();
+        }
+        steps.push(Step::Send(ToReplicator::Start {
+            action,
+            commit,
+            attributes_from: view.log.state().committed_attributes_from(),
+            snapshot_follows,
+        }));
+    }
+}
+
+fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Result<StartAction, Obstacle> {
+    let Position { last, commit, .. } = *position;
+    if position.needs_state {
+        return match view.snapshot {
+            // This member is new, and its replicator has kept its data. The leader will send it a snapshot first.
+            None if commit.index > view.held() => Ok(StartAction::WaitUntil(commit.index)),
+            // This member's snapshot ends before the replicator's log begins. The leader has to send a newer
+            // snapshot.
+            Some((_, contents)) if contents.position.index < position.log_begins_after() => {
+                Ok(StartAction::WaitUntil(commit.index))
+            }
+            _ => restore(view),
+        };
+    }
+    let replace_log = || {
+        if position.retain_all && commit.index > position.log_begins_after() {
+            return Err(Obstacle::Gap);
+        }
+        restore(view)
+    };
+    if last.index <= view.held() {
+        match compare_position(last, view, read_back) {
+            Comparison::Equal => return Ok(StartAction::ResumeFrom(last.index + 1)),
+            Comparison::Compacted => return replace_log(),
+            Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
+            Comparison::Different => {}
+        }
+    }
+    if commit.index > view.held() {
+        plant!(
+            view.planted,
+            CutBelowCommit,
+            return Ok(StartAction::CutTo(view.held()))
+        );
+        return Ok(StartAction::WaitUntil(commit.index));
+    }
+    match compare_position(commit, view, read_back) {
+        Comparison::Equal => return Ok(StartAction::CutTo(commit.index)),
+        Comparison::Compacted => return replace_log(),
+        Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
+        Comparison::Different => {}
+    }
+    if commit.index <= view.committed() {
+        return Err(Obstacle::Differs(commit));
+    }
+    // This node's log has another, uncommitted entry there, which the leader will replace.
+    Ok(StartAction::WaitUntil(commit.index))
+}
+
+fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
+    let (_, contents) = view.snapshot.ok_or(Obstacle::NoSnapshot)?;
+    Ok(StartAction::Restore(StateSnapshot {
+        position: contents.position,
+        size: contents.state_bytes,
+    }))
+}
+
+fn compare_position(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
+    if position.index < view.start.operation_index {
+        return Comparison::Compacted;
+    }
+    let is_equal = match known_end(position.index, view) {
+        // The running hash includes the term.
+        Some(end) => position.running_hash == end.running_hash,
+        None => match entry_with(position.index, view, read_back) {
+            Ok(entry) => entry.and_then(|entry| position_in(entry, position.index)) == Some(position),
+            Err(index) => return Comparison::Unread(index),
+        },
+    };
+    if is_equal {
+        Comparison::Equal
+    } else {
+        Comparison::Different
+    }
+}
+
+/// The base or the start of the log, if `operation` is the last operation that it covers.
+fn known_end(operation: OperationIndex, view: View<'_>) -> Option<Base> {
+    let ends = [*view.log.base(), view.start];
+    ends.into_iter().find(|end| end.operation_index == operation)
+}
+
+/// The entry with an operation after the start of the log; `None` beyond its end. The error is an entry to read back first.
+fn entry_with<'a>(
+    operation: OperationIndex,
+    view: View<'a>,
+    read_back: &'a ReadBack,
+) -> Result<Option<&'a Entry>, LogIndex> {
+    let base = view.log.base();
+    if operation <= base.operation_index {
+        let found = read_back.search(operation, view.start.position.index, base.position.index);
+        return found.map(Some);
+    }
+    let Some(index) = view.log.log_index_of(operation) else {
+        return Ok(None);
+    };
+    let entry = view.log.entry(index).or_else(|| read_back.entry(index));
+    entry.map(Some).ok_or(index)
+}
+
+/// The entry from which the feed searches for the operation after `agreed`. Both logs were found to be equal up to `agreed`.
+fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -> LogIndex {
+    let base = view.log.base();
+    if agreed >= base.operation_index {
+        return base.position.index + 1;
+    }
+    let found = read_back.search(agreed, view.start.position.index, base.position.index);
+    found.map_or(view.start.position.index + 1, |entry| entry.log_index)
+}
+
+/// The position of an operation of that entry.
+fn position_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
+    let mut operations = Vec::new();
+    Operation::extend_from(&mut operations, entry);
+    operations
+        .iter()
+        .find(|operation| operation.index == index)
+        .map(Operation::position)
+}
+
+/// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
+fn difference(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
+    let index = position.index;
+    let entry = entry_with(index, view, read_back).ok().flatten();
+    let end = known_end(index, view).unwrap_or(*view.log.base());
+    let (name, theirs, own) = match entry.and_then(|entry| position_in(entry, index)) {
+        Some(own) if own.running_hash == position.running_hash => {
+            ("attributes", position.attributes_hash, own.attributes_hash)
+        }
+        Some(own) => ("running", position.running_hash, own.running_hash),
+        None => ("running", position.running_hash, end.running_hash),
+    };
+    format!(
+        "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
+         {name} hash there is {theirs:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
+         that differs; if you can lose the history and parked operations that only this replicator has, and repeat its executions, move \
+         its data folder away so that it receives the operations again; keep that folder, which may be the only copy of the history"
+    )
+}

@@ -1,0 +1,68 @@
+//! The files in which a node records facts about its member's history. Numbers are little-endian.
+//!
+//! `history-start` exists once a node has *moved* its history: it relies on its replicator for operations that its own log no longer has.
+//! The node compares each replicator that connects with it, and so notices one that was emptied.
+
+use bytes::{Buf as _, BufMut as _};
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_replicate_log::OperationPosition;
+use raftlog_storage::{Disk, FileName, Op, OpId, OpenError};
+
+use crate::small_file::{self, Value};
+
+/// The point after which a member has every operation. The default is the beginning of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HistoryStart {
+    /// The last entry before the history. Leaders compare members by it.
+    pub entry: LogIndex,
+    /// The last operation before the history.
+    pub position: OperationPosition,
+}
+
+impl HistoryStart {
+    /// Reads it from the directory of a node; `None` unless that has moved its history.
+    pub fn load(disk: &mut dyn Disk) -> Result<Option<Self>, OpenError> {
+        small_file::load(disk)
+    }
+
+    /// The operation that writes it into the directory of a node.
+    pub fn store(&self) -> Op {
+        small_file::store(self)
+    }
+}
+
+impl Value for HistoryStart {
+    const FILE: FileName = FileName::named("history-start");
+    const MAGIC: &[u8; 8] = b"raftlogh";
+    const CHANGE: OpId = OpId(u64::MAX - 1);
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.entry.0);
+        self.position.encode(out);
+    }
+
+    fn get(mut from: &[u8]) -> Option<Self> {
+        Some(Self {
+            entry: LogIndex(from.try_get_u64_le().ok()?),
+            position: OperationPosition::decode(&mut from).ok()?,
+        })
+    }
+}
+
+/// The contents of the file `erased-through`: the node's files obey the erasures up to this index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct ErasedThrough(pub(crate) OperationIndex);
+
+impl Value for ErasedThrough {
+    const FILE: FileName = FileName::named("erased-through");
+    const MAGIC: &[u8; 8] = b"raftloge";
+    const CHANGE: OpId = OpId(u64::MAX - 2);
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.0.0);
+    }
+
+    fn get(mut from: &[u8]) -> Option<Self> {
+        Some(Self(OperationIndex(from.try_get_u64_le().ok()?)))
+    }
+}

@@ -1,0 +1,356 @@
+//! Epochs and checkpoints of consumers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_application::table::{Change as GroupChange, Changes, Group};
+use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::Checkpoint;
+use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
+use raftlog_time::UnixMicros;
+
+use super::node::{TestNode, config, empty_disk};
+use super::pod::{Pod, TestReplicator};
+use super::saved_snapshot::{member, random, start_restored};
+use crate::{
+    FromReplicator, Input, NodeConfig, OfflineMember, Position, ReplicatorEvent, SavedSnapshot,
+    SnapshotPolicy,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The settings of a version that stores no leases.
+pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
+    let supports = Supports::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS).unwrap();
+    NodeConfig { supports, ..config }
+}
+
+/// Replaces a group by one of this many values of 50,000 bytes.
+pub(super) fn setting(name: &str, values: u8) -> Arc<Changes> {
+    let group: Group = (0..values)
+        .map(|key| (vec![key].into(), vec![key; 50_000].into()))
+        .collect();
+    Arc::new(Changes(vec![GroupChange::replacing(&name.into(), &group)]))
+}
+
+pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+    FromReplicator::Checkpoint(Checkpoint {
+        epoch,
+        changes,
+        is_last: false,
+    })
+}
+
+pub(super) fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+    FromReplicator::Checkpoint(Checkpoint {
+        epoch,
+        changes,
+        is_last: true,
+    })
+}
+
+pub(super) fn received(message: FromReplicator) -> Input {
+    Input::Replicator(ReplicatorEvent::Received(message))
+}
+
+pub(super) fn groups(node: &TestNode) -> Vec<String> {
+    let table = node.node.committed_table().unwrap().table;
+    table.groups().map(|(name, _)| name.to_string()).collect()
+}
+
+/// Shows messages without the values of the table.
+#[track_caller]
+pub(super) fn assert_told(told: &[ConsumersControl], expected: &[ConsumersControl]) {
+    let short = |control: &ConsumersControl| match control {
+        Load(part) => format!("Load of {} groups", part.0.len()),
+        other => format!("{other:?}"),
+    };
+    assert!(
+        told == expected,
+        "{:?}",
+        told.iter().map(short).collect::<Vec<_>>()
+    );
+}
+
+fn every_bytes(bytes: u64) -> SnapshotPolicy {
+    SnapshotPolicy {
+        every_operations: SnapshotPolicy::OPERATIONS,
+        every_bytes: Some(bytes),
+    }
+}
+
+impl Pod {
+    /// The messages about consumers that the node has sent since the last call.
+    fn told_with_times(&mut self) -> Vec<ConsumersControl> {
+        self.settle();
+        std::mem::take(&mut self.replicator.consumers)
+    }
+
+    pub(super) fn told(&mut self) -> Vec<ConsumersControl> {
+        let mut told = self.told_with_times();
+        told.retain(|control| !matches!(control, LogTime(_)));
+        told
+    }
+
+    /// A pod in its first epoch, with one operation.
+    pub(super) fn in_epoch(config: NodeConfig) -> Self {
+        let mut replicator = TestReplicator::with_state_bytes(10);
+        replicator.retain_all = config.retain_all;
+        let mut pod = Self::start(config, empty_disk(), replicator).unwrap();
+        pod.submit_many(1);
+        assert_told(&pod.told(), &[Begin(1)]);
+        pod
+    }
+
+    pub(super) fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
+        self.send(checkpoint(epoch, setting(name, values)));
+        self.told()
+    }
+}
+
+#[test]
+fn next_epoch_begins_with_the_committed_table_and_ignores_earlier_checkpoints() {
+    let mut pod = Pod::in_epoch(config(1));
+    assert_told(&pod.checkpoint(1, "a", 1), &[Committed]);
+    pod.connect();
+    assert_told(&pod.told(), &[Load(setting("a", 1)), Begin(2)]);
+    assert_told(&pod.checkpoint(1, "late", 1), &[]);
+    assert_told(&pod.checkpoint(2, "b", 1), &[Committed]);
+    assert_eq!(groups(&pod.node), ["a", "b"]);
+    let status = pod.status();
+    assert_eq!(
+        (status.consumers.count, status.consumers.checkpoints.appended),
+        (2, 2)
+    );
+    assert_eq!(
+        (status.last_index, pod.replicator.last.index),
+        (OperationIndex(1), OperationIndex(1))
+    );
+}
+
+#[test]
+fn large_table_is_loaded_part_by_part() {
+    let mut pod = Pod::in_epoch(config(1));
+    for name in ["a", "b", "c"] {
+        pod.checkpoint(1, name, 11);
+    }
+    let mut pod = pod.restart().unwrap();
+    assert_told(&pod.told(), &[Load(setting("a", 11))]);
+    pod.node.run(SECOND);
+    assert_told(&pod.told(), &[]);
+    pod.event(ReplicatorEvent::LoadTaken);
+    assert_told(&pod.told(), &[Load(setting("b", 11))]);
+    pod.connect();
+    assert_told(&pod.told(), &[Load(setting("a", 11))]);
+    pod.event(ReplicatorEvent::LoadTaken);
+    pod.event(ReplicatorEvent::LoadTaken);
+    assert_told(
+        &pod.told(),
+        &[Load(setting("b", 11)), Load(setting("c", 11)), Begin(1)],
+    );
+}
+
+#[test]
+fn violation_of_the_protocol_closes_the_stream() {
+    let valid = || checkpoint(1, setting("a", 1));
+    for (messages, why) in [
+        (
+            vec![valid(), valid()],
+            "before the previous checkpoint is committed",
+        ),
+        (vec![checkpoint(2, setting("a", 1))], "has not begun"),
+        (vec![last_checkpoint(1, setting("a", 1))], "without a handover"),
+        (vec![checkpoint(1, Arc::default())], "is empty"),
+        (vec![checkpoint(1, setting("a", 21))], "beyond the limits"),
+    ] {
+        let mut pod = Pod::in_epoch(at_level_4(config(1)));
+        for message in messages {
+            pod.node.handle(received(message));
+        }
+        pod.node.run(SECOND);
+        assert_told(&pod.told(), &[]);
+        assert!(
+            pod.replicator.closed.concat().contains(why),
+            "{:?}",
+            pod.replicator.closed
+        );
+        assert_eq!(groups(&pod.node), [""; 0]);
+    }
+}
+
+#[test]
+fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
+    let connect = |pod: &mut Pod| {
+        pod.event(ReplicatorEvent::Opened);
+        pod.send(FromReplicator::Position(Position {
+            feature_level: FeatureLevel::ATTRIBUTES,
+            ..pod.replicator.position()
+        }));
+        pod.node.run(SECOND);
+    };
+    let mut pod = Pod {
+        node: TestNode::single_voter(empty_disk()),
+        replicator: TestReplicator::default(),
+        last_request: 0,
+        config: config(1),
+    };
+    pod.node.run(10 * SECOND);
+    connect(&mut pod);
+    pod.submit_many(1);
+    let status = pod.status();
+    assert_eq!(
+        (status.feature_level, status.waiting_for),
+        (Some(FeatureLevel::ATTRIBUTES), None)
+    );
+    assert_eq!(
+        (pod.told(), pod.replicator.executed.index),
+        (vec![], OperationIndex(1))
+    );
+    pod.connect();
+    assert_told(&pod.told(), &[Begin(1)]);
+    connect(&mut pod);
+    assert_told(&pod.told(), &[]);
+    assert!(pod.replicator.closed.concat().contains("upgrade the replicator"));
+}
+
+#[test]
+fn log_of_checkpoints_is_compacted_without_operations() {
+    for retain_all in [false, true] {
+        let mut pod = Pod::in_epoch(NodeConfig {
+            snapshots: every_bytes(1 << 20),
+            retain_all,
+            ..config(1)
+        });
+        for round in 0..100 {
+            assert_told(&pod.checkpoint(1, ["a", "b"][round % 2], 2), &[Committed]);
+        }
+        let kept = pod.status().kept;
+        assert!(kept.log_bytes < 5 << 19, "{kept:?}");
+        pod.submit_many(1);
+        let before = pod.node.node.committed_table();
+        pod.replicator = TestReplicator::with_state_bytes(10);
+        pod.replicator.retain_all = retain_all;
+        let pod = pod.restart().unwrap();
+        assert!(pod.node.node.committed_table() == before);
+        assert_eq!(
+            (pod.replicator.executed.index, pod.replicator.restored),
+            (OperationIndex(2), u32::from(!retain_all))
+        );
+    }
+}
+
+/// With 20 values, a single checkpoint is larger than the log may be.
+#[test]
+fn checkpoint_waits_while_the_log_is_nearly_full_and_operations_do_not() {
+    for values in [1, 20] {
+        let mut pod = Pod::in_epoch(NodeConfig {
+            snapshots: every_bytes(300_000),
+            ..config(1)
+        });
+        pod.replicator.is_stuck = true;
+        pod.submit_many(1);
+        let last = (0..100)
+            .map(|_| pod.checkpoint(1, "a", values))
+            .find(|told| told != &[Committed]);
+        assert_told(&last.unwrap(), &[Full(true), Committed]);
+        assert_told(&pod.checkpoint(1, "held", 1), &[]);
+        pod.submit_many(20);
+        let status = pod.status();
+        assert!(status.consumers.is_full && !status.kept.log_full && status.consumers.count == 1);
+        pod.replicator.is_stuck = false;
+        for message in pod.replicator.execute() {
+            pod.send(message);
+        }
+        assert_told(&pod.told(), &[Full(false), Committed]);
+        assert_eq!(groups(&pod.node), ["a", "held"]);
+    }
+}
+
+#[test]
+fn checkpoint_waits_while_the_volume_is_nearly_full() {
+    let mut pod = Pod::in_epoch(config(1));
+    let measure = |pod: &mut Pod, free_bytes| {
+        let bytes = 1 << 30;
+        pod.node.handle(Input::VolumeMeasured { bytes, free_bytes });
+        pod.node.run(Duration::ZERO);
+    };
+    measure(&mut pod, 63 << 20);
+    assert_told(&pod.checkpoint(1, "a", 1), &[Full(true)]);
+    pod.submit_many(1);
+    measure(&mut pod, 64 << 20);
+    assert_told(&pod.told(), &[Full(false), Committed]);
+}
+
+/// The second backup has the same operations as the first.
+#[test]
+fn backup_and_recovery_keep_the_latest_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup");
+    let mut pod = Pod::in_epoch(config(1));
+    pod.save(&path);
+    pod.checkpoint(1, "a", 1);
+    let taken = pod.save(&path);
+    assert_eq!(pod.save(&path), taken, "nothing has changed since");
+
+    let mut disk = empty_disk();
+    let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
+    saved.restore(&mut disk, member(1), &mut random()).unwrap();
+    assert_told(
+        &start_restored(disk, 10).told(),
+        &[Load(setting("a", 1)), Begin(1)],
+    );
+
+    let offline = OfflineMember::open(&mut pod.node.disk).unwrap();
+    offline
+        .force_new_cluster(&mut pod.node.disk, &mut random())
+        .unwrap();
+    assert_told(&pod.restart().unwrap().told(), &[Load(setting("a", 1)), Begin(1)]);
+}
+
+#[test]
+fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consumers() {
+    let mut pod = Pod::in_epoch(config(1));
+    let time = UnixMicros(1_700_000_000_000_000);
+    pod.node.handle(Input::WallClock(time));
+    pod.connect();
+    assert_told(&pod.told_with_times(), &[LogTime(time), Begin(2)]);
+    pod.node.run(60 * SECOND);
+    assert_told(&pod.told_with_times(), &[]);
+    pod.send(checkpoint(2, setting("a", 1)));
+    assert_told(&pod.told_with_times(), &[LogTime(time + 60 * SECOND), Committed]);
+    pod.node.run(4 * SECOND);
+    assert_told(&pod.told_with_times(), &[]);
+    pod.node.run(3 * SECOND);
+    let told = pod.told_with_times();
+    assert!(
+        matches!(told[..], [LogTime(next)] if next >= time + 65 * SECOND),
+        "{told:?}"
+    );
+}
+
+#[test]
+fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
+    let mut pod = Pod::in_epoch(config(1));
+    let group = Group::from([("d".into(), vec![1; 8].into())]);
+    let delayed = Arc::new(Changes(vec![GroupChange::replacing(&"a".into(), &group)]));
+    for (changes, reports) in [(delayed, 20), (setting("a", 1), 0)] {
+        pod.send(checkpoint(1, changes));
+        pod.told_with_times();
+        pod.node.run(2 * SECOND);
+        assert_eq!(pod.told_with_times().len(), reports);
+    }
+}
+
+#[test]
+fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
+    let mut pod = Pod::in_epoch(at_level_4(config(1)));
+    pod.config.feature_level_delay = 600 * SECOND;
+    let mut pod = pod.restart_with(Supports::default()).unwrap();
+    pod.node.run(60 * SECOND);
+    assert_told(&pod.told_with_times(), &[Begin(1)]);
+    pod.node.handle(Input::RaiseFeatureLevel);
+    pod.node.run(Duration::ZERO);
+    assert_eq!(pod.status().feature_level, Some(FeatureLevel::LATEST));
+    assert!(matches!(pod.told_with_times()[..], [LogTime(_)]));
+}

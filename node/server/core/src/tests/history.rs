@@ -1,0 +1,549 @@
+//! Members that keep their whole log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::membership::Member;
+use raftlog_replicate_log::KeptHistory;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_time::UnixMicros;
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+
+use super::node::{
+    TestNode, config, corrupt_end_of_log, empty_disk, executed_through, proposal, waiting_config,
+};
+use super::pair::raft;
+use super::pod::{Pod, TestReplicator};
+use crate::{
+    Bounds, Change, FromReplicator, HistoryState, Input, MembershipChange, NodeConfig, OfflineMember,
+    Progress, Refusal, Request, Role, SnapshotPolicy,
+};
+
+const STEP: Duration = Duration::from_millis(20);
+
+/// The operations that a node or replicator keeps: all with `--retain-all`, and otherwise those since a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keeps {
+    All,
+    Recent,
+}
+
+fn replicator(keeps: Keeps) -> TestReplicator {
+    let mut replicator = TestReplicator::with_state_bytes(100);
+    replicator.retain_all = keeps == Keeps::All;
+    replicator
+}
+
+/// A node with a snapshot every 10 entries, and with messages of a few entries. Node 1 forms the cluster.
+fn pod(node: NodeNumber, keeps: Keeps) -> Pod {
+    let config = NodeConfig {
+        retain_all: keeps == Keeps::All,
+        snapshots: SnapshotPolicy {
+            every_operations: 10,
+            every_bytes: None,
+        },
+        bounds: Bounds {
+            recent_bytes_max: 1_000,
+            append_bytes_max: 500,
+            ..Bounds::default()
+        },
+        ..if node == 1 {
+            config(1)
+        } else {
+            waiting_config(node)
+        }
+    };
+    Pod::start(config, empty_disk(), replicator(keeps)).unwrap()
+}
+
+fn restart(mut pod: Pod, keeps: Keeps) -> Pod {
+    let retain_all = keeps == Keeps::All;
+    pod.config.retain_all = retain_all;
+    pod.replicator.retain_all = retain_all;
+    pod.restart().unwrap()
+}
+
+/// The first operation of the node's log on disk, and of its log in memory.
+fn first_indexes(pod: &Pod) -> (u64, u64) {
+    let base = raft(&pod.node).log().base().operation_index;
+    (pod.status().kept.first_index.0, base.0 + 1)
+}
+
+/// The pods that run. Messages for others are lost.
+struct Cluster(BTreeMap<NodeNumber, Pod>);
+
+impl Cluster {
+    fn of(first: Pod) -> Self {
+        Self(BTreeMap::from([(1, first)]))
+    }
+
+    fn pod(&mut self, node: NodeNumber) -> &mut Pod {
+        self.0.get_mut(&node).unwrap()
+    }
+
+    fn leader(&mut self) -> &mut Pod {
+        let mut pods = self.0.values_mut();
+        pods.find(|pod| pod.status().role == Role::Leader).unwrap()
+    }
+
+    fn run(&mut self, span: Duration) {
+        for _ in 0..span.as_millis() / STEP.as_millis() {
+            let mut sent = Vec::new();
+            for pod in self.0.values_mut() {
+                pod.node.handle(Input::WallClock(UnixMicros(1 << 50)));
+                pod.node.run(STEP);
+                let closed = pod.replicator.closed.len();
+                pod.settle();
+                if pod.replicator.closed.len() > closed {
+                    pod.connect();
+                }
+                assert_eq!(pod.node.stopped, None);
+                sent.append(&mut pod.node.sent);
+            }
+            for (to, input) in sent {
+                if let Some(pod) = self.0.values_mut().find(|pod| pod.node.id() == to) {
+                    pod.node.handle(input);
+                }
+            }
+        }
+    }
+
+    fn submit(&mut self, operations: u64, bytes: usize) {
+        for id in 0..operations {
+            let proposal = proposal(id, vec![7; bytes]);
+            self.leader().node.handle(Input::Submit(Request::of([proposal])));
+            self.run(STEP * 3);
+        }
+        self.run(Duration::from_secs(1));
+    }
+
+    fn change(&mut self, change: Change) {
+        let leader = &mut self.leader().node;
+        leader.handle(Input::ChangeMembership(MembershipChange {
+            id: 1_000,
+            expected_version: leader.status().configuration.version,
+            changes: vec![change],
+            force: false,
+            dry_run: false,
+        }));
+        self.run(Duration::from_secs(10));
+    }
+
+    fn add_learner(&mut self, mut pod: Pod) {
+        let status = self.leader().status();
+        pod.node.handle(Input::Invited {
+            cluster_id: status.cluster_id.unwrap(),
+            bootstrap: status.bootstrap.unwrap().members().to_vec(),
+            level: FeatureLevel::FIRST,
+        });
+        pod.node.run(STEP);
+        pod.connect();
+        let member = Member {
+            voter: false,
+            ..pod.node.member()
+        };
+        self.0.insert(member.node, pod);
+        self.change(Change::AddLearner(member));
+    }
+
+    fn add_voter(&mut self, pod: Pod) {
+        let id = pod.node.id();
+        self.add_learner(pod);
+        self.change(Change::Promote(id));
+        assert!(self.leader().status().configuration.is_voter(id));
+    }
+
+    /// Checks that a node has all operations from `first` on, and that its replicator has executed each of them.
+    fn assert_history(&mut self, node: NodeNumber, first: u64) {
+        let last = self.leader().status().last_index;
+        let pod = self.pod(node);
+        let status = pod.status();
+        assert_eq!(
+            (status.kept.first_index.0, status.commit_index, status.waiting_for),
+            (first, last, None)
+        );
+        assert_eq!(
+            (pod.replicator.begins_after + 1, pod.replicator.executed.index),
+            (first, last)
+        );
+    }
+}
+
+#[test]
+fn new_member_gets_every_entry() {
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    cluster.submit(100, 100);
+    let (on_disk, in_memory) = first_indexes(cluster.pod(1));
+    assert!(on_disk == 1 && in_memory > 70, "{on_disk}, {in_memory}");
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.assert_history(2, 1);
+    assert!(
+        cluster.pod(2).status().kept.snapshot_index.0 > 0,
+        "it takes its own snapshots"
+    );
+    cluster.add_learner(pod(3, Keeps::Recent));
+    assert!(
+        first_indexes(cluster.pod(3)).0 > 70,
+        "a member without the setting starts from a snapshot"
+    );
+    let progress = cluster.leader().status().progress;
+    assert!(
+        progress
+            .iter()
+            .all(|member| member.retain_all == (member.node == 2))
+    );
+}
+
+#[test]
+fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entry() {
+    // The leader has no snapshot, a single one, and a log that is compacted in memory.
+    for operations in [3, 15, 55] {
+        let mut cluster = Cluster::of(pod(1, Keeps::All));
+        cluster.submit(operations, 100);
+        let has_snapshot = cluster.pod(1).status().kept.snapshot_index.0 > 0;
+        assert_eq!(has_snapshot, operations > 3);
+        let mut new = pod(2, Keeps::All);
+        new.replicator.awaits_snapshot = true;
+        cluster.add_learner(new);
+        cluster.assert_history(2, 1);
+        let replicator = &cluster.pod(2).replicator;
+        assert_eq!(
+            (replicator.restored, replicator.awaits_snapshot),
+            (u32::from(has_snapshot), false),
+            "after {operations} operations"
+        );
+    }
+}
+
+#[test]
+fn member_that_was_away_gets_the_entries_that_it_lacks() {
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    cluster.add_learner(pod(2, Keeps::All));
+    cluster.submit(25, 100);
+    let away = cluster.0.remove(&2).unwrap();
+    cluster.submit(25, 100);
+    let leader = cluster.0.remove(&1).unwrap();
+    cluster.0.insert(1, restart(leader, Keeps::All));
+    cluster.submit(50, 100);
+    cluster.run(Duration::from_secs(40));
+    assert!(first_indexes(cluster.pod(1)).1 > 70);
+    cluster.0.insert(2, restart(away, Keeps::All));
+    cluster.run(Duration::from_secs(10));
+    cluster.assert_history(2, 1);
+}
+
+#[test]
+fn replicator_continues_anywhere_in_the_history() {
+    let mut pod = pod(1, Keeps::All);
+    let mut positions = vec![pod.replicator.last];
+    for _ in 0..60 {
+        pod.submit_many(1);
+        // Entries without operations.
+        pod.open_session().unwrap();
+        pod.open_session().unwrap();
+        pod.node.run(STEP);
+        pod.settle();
+        positions.push(pod.replicator.last);
+    }
+    for position in positions {
+        pod.replicator = TestReplicator::at(position);
+        pod.replicator.retain_all = true;
+        pod.connect();
+        pod.node.run(STEP);
+        pod.settle();
+        let replicator = &pod.replicator;
+        assert_eq!(
+            (
+                replicator.executed.index.0,
+                replicator.restored,
+                replicator.closed.len()
+            ),
+            (60, 0, 0),
+            "from {position:?}"
+        );
+    }
+}
+
+#[test]
+fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
+    let small = |node| {
+        let mut pod = pod(node, Keeps::All);
+        pod.config.snapshots.every_bytes = Some(20_000);
+        pod.restart().unwrap()
+    };
+    let mut cluster = Cluster::of(small(1));
+    cluster.submit(100, 1_000);
+    let mut stuck = small(2);
+    stuck.replicator.is_stuck = true;
+    cluster.add_voter(stuck);
+    cluster.submit(100, 1_000);
+    cluster.run(Duration::from_secs(5));
+    let (on_disk, in_memory) = first_indexes(cluster.pod(2));
+    assert!(on_disk == 1 && in_memory > 100, "{on_disk}, {in_memory}");
+    let stuck = cluster.pod(2);
+    stuck.replicator = replicator(Keeps::All);
+    stuck.connect();
+    cluster.run(Duration::from_secs(1));
+    cluster.assert_history(2, 1);
+}
+
+#[test]
+fn leader_without_the_history_hands_over() {
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
+    cluster.submit(50, 100);
+    let holder = cluster.0.remove(&2).unwrap();
+    cluster.add_learner(pod(4, Keeps::All));
+    let progress = cluster.pod(1).status().progress;
+    let waiting = progress.iter().find(|member| member.node == 4).unwrap();
+    assert_eq!(waiting.waits_for_history_of, Some(2));
+    assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
+    cluster.0.insert(2, holder);
+    cluster.run(Duration::from_secs(10));
+    assert_eq!(cluster.leader().status().node, 2);
+    cluster.assert_history(4, 1);
+}
+
+#[test]
+fn voter_that_the_quorum_needs_does_not_wait_for_history() {
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
+    let away = cluster.0.remove(&3).unwrap();
+    cluster.submit(50, 100);
+    cluster.run(Duration::from_secs(40));
+    cluster.0.remove(&2);
+    let id = away.node.id();
+    cluster.0.insert(3, restart(away, Keeps::All));
+    cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
+    cluster.run(Duration::from_secs(20));
+    cluster.submit(1, 100);
+    assert_eq!(cluster.leader().status().commit_index, OperationIndex(51));
+    assert!(first_indexes(cluster.pod(3)).0 > 1);
+}
+
+#[test]
+fn nobody_waits_for_a_voter_that_is_being_replaced() {
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
+    cluster.submit(50, 100);
+    let dead = cluster.0.remove(&2).unwrap();
+    cluster.add_learner(pod(4, Keeps::All));
+    assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
+    cluster.change(Change::AddLearner(Member {
+        id: MemberId::new(77).unwrap(),
+        voter: false,
+        ..dead.node.member()
+    }));
+    assert_eq!(cluster.leader().status().configuration.members().len(), 5);
+    assert_eq!(cluster.pod(4).status().last_index, OperationIndex(50));
+}
+
+#[test]
+fn member_refuses_a_snapshot_that_would_leave_a_gap() {
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_learner(pod(2, Keeps::All));
+    cluster.submit(5, 100);
+    let away = cluster.0.remove(&2).unwrap();
+    cluster.submit(50, 100);
+    cluster.run(Duration::from_secs(40));
+    cluster.0.insert(2, away);
+    cluster.run(Duration::from_secs(10));
+    let status = cluster.pod(2).status();
+    assert_eq!((status.kept.first_index.0, status.last_index.0), (1, 5));
+    let why = status.waiting_for.unwrap();
+    assert!(
+        why.contains("has those up to index 5, but its leader offers a snapshot")
+            && why.contains("with --retain-all=false"),
+        "{why}"
+    );
+}
+
+#[test]
+fn history_that_began_later_survives_restarts_recovery_and_replacement() {
+    let mut first = pod(1, Keeps::Recent);
+    first.submit_many(50);
+    let mut first = restart(first, Keeps::All);
+    let (begins, _) = first_indexes(&first);
+    assert!(begins > 20, "{begins}");
+    first.submit_many(50);
+    let mut first = restart(first, Keeps::All);
+    let member = OfflineMember::open(&mut first.node.disk).unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(5);
+    member.force_new_cluster(&mut first.node.disk, random).unwrap();
+    let mut cluster = Cluster::of(restart(first, Keeps::All));
+    assert_eq!(cluster.pod(1).snapshot_files().len(), 3);
+    for node in [2, 3] {
+        cluster.add_voter(pod(node, Keeps::All));
+        cluster.submit(40, 100);
+        let old = cluster.pod(node - 1).node.id();
+        cluster.change(Change::Remove(old));
+        cluster.0.remove(&(node - 1));
+        cluster.assert_history(node, begins);
+    }
+    let last = restart(cluster.0.remove(&3).unwrap(), Keeps::Recent);
+    assert_eq!(last.snapshot_files().len(), 2);
+}
+
+#[test]
+fn node_says_which_history_a_corrupt_first_snapshot_costs() {
+    let mut pod = pod(1, Keeps::Recent);
+    pod.submit_many(50);
+    let mut pod = restart(pod, Keeps::All);
+    pod.submit_many(50);
+    let (begins, _) = first_indexes(&pod);
+    pod.corrupt_end(pod.snapshot_files()[0]);
+    let pod = restart(pod, Keeps::All);
+    let lost = first_indexes(&pod).0 - 1;
+    let expected = format!("no longer passes on the operations up to index {lost},");
+    let notices = &pod.node.notices;
+    assert!(
+        lost >= begins && notices.iter().any(|line| line.contains(&expected)),
+        "{expected} {notices:?}"
+    );
+}
+
+#[test]
+fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
+    let mut pod = pod(1, Keeps::Recent);
+    pod.submit_many(5);
+    pod.node.run(STEP);
+    pod.settle();
+    let early = pod.replicator.executed;
+    pod.submit_many(50);
+    pod.replicator = TestReplicator::at(early);
+    pod.replicator.retain_all = true;
+    pod.connect();
+    assert_eq!((pod.replicator.last, pod.replicator.restored), (early, 0));
+    let why = pod.status().waiting_for.unwrap();
+    assert!(
+        why.contains("has those up to index 5, but this node's log begins"),
+        "{why}"
+    );
+}
+
+#[test]
+fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
+    let mut pod = pod(1, Keeps::All);
+    pod.submit_many(5);
+    pod.node.run(STEP);
+    pod.settle();
+    let early = pod.replicator.executed;
+    pod.submit_many(50);
+    pod.replicator.last = early;
+    pod.replicator.executed = early;
+    pod.replicator.needs_state = true;
+    pod.connect();
+    pod.node.run(STEP);
+    pod.settle();
+    let replicator = &pod.replicator;
+    assert_eq!((replicator.last.index.0, replicator.restored), (55, 0));
+    assert!(replicator.closed[0].contains("has reached the snapshot"));
+    pod.connect();
+    assert_eq!(pod.replicator.restored, 1);
+}
+
+#[test]
+fn full_disk_of_the_replicator_refuses_submissions() {
+    for keeps in [Keeps::All, Keeps::Recent] {
+        let mut pod = pod(1, keeps);
+        for disk_full in [true, false] {
+            pod.send(FromReplicator::Progress(Progress {
+                disk_full,
+                ..executed_through(pod.replicator.executed.index.0, None)
+            }));
+            let refusal = pod.submit(b"operation".to_vec(), None).err();
+            assert_eq!(
+                refusal,
+                (keeps == Keeps::All && disk_full).then_some(Refusal::DiskFull)
+            );
+        }
+    }
+}
+
+#[test]
+fn corrupt_end_of_the_log_does_not_cost_the_history() {
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.submit(25, 100);
+    let follower = cluster.pod(2);
+    let within = Duration::from_secs(10);
+    follower.node.handle(Input::TakeSnapshot { id: 1, within });
+    cluster.run(Duration::from_secs(1));
+    let mut follower = cluster.0.remove(&2).unwrap();
+    assert_eq!(follower.status().kept.snapshot_index.0, 25);
+    corrupt_end_of_log(&mut follower.node.disk);
+    let follower = restart(follower, Keeps::All);
+    assert_eq!(follower.status().last_index.0, 24);
+    let id = follower.node.id();
+    cluster.0.insert(2, follower);
+    cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
+    cluster.run(Duration::from_secs(10));
+    cluster.assert_history(2, 1);
+}
+
+#[test]
+fn start_skips_the_history_and_checks_it_later() {
+    let start = |disk: MemoryDisk, config: &NodeConfig| TestNode::open(config.clone(), disk).unwrap();
+    let mut pod = pod(1, Keeps::All);
+    for _ in 0..120 {
+        pod.submit(vec![7; 100_000], None).unwrap();
+    }
+    let mut node = start(pod.node.disk, &pod.config);
+    assert!(node.status().kept.unverified_bytes > 8 << 20);
+    node.run(STEP);
+    assert_eq!((node.status().kept.unverified_bytes, &node.stopped), (0, &None));
+
+    let mut names = node.disk.names().into_iter();
+    let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
+    assert!(node.disk.rot(log, 1_000_000));
+    let mut node = start(node.disk, &pod.config);
+    node.run(STEP);
+    let why = node.stopped.unwrap();
+    assert!(
+        why.contains(&format!("{log} is corrupt at offset")) && why.contains("to replace this member"),
+        "{why}"
+    );
+}
+
+/// An empty replicator has to skip to the start of the history, even if the node's log still has all operations from there on.
+#[test]
+fn copy_is_logged_only_if_it_has_operations() {
+    for is_compacted in [false, true] {
+        let mut pod = pod(1, Keeps::Recent);
+        pod.submit_many(35);
+        let mut pod = restart(pod, Keeps::All);
+        let start = pod.status().kept.first_index - 1;
+        pod.submit_many(65);
+        let kept = KeptHistory {
+            kept_through: if is_compacted { OperationIndex(100) } else { start },
+            ..KeptHistory::default()
+        };
+        pod.send(FromReplicator::Progress(Progress {
+            history: Some(kept),
+            ..executed_through(100, None)
+        }));
+        pod.node.run(STEP);
+
+        pod.replicator = replicator(Keeps::All);
+        pod.connect();
+        pod.node.run(Duration::from_secs(10));
+
+        let state = pod.status().kept.history;
+        let HistoryState::Copying { reached, target, .. } = state else {
+            panic!("the history is {state:?}");
+        };
+        assert_eq!(reached, start);
+        assert_eq!(target > start, is_compacted);
+        let notices = &pod.node.notices;
+        let copies = notices
+            .iter()
+            .filter(|line| line.contains("copies the operations"));
+        assert_eq!(copies.count(), usize::from(is_compacted), "{notices:?}");
+    }
+}

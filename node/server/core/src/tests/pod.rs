@@ -1,0 +1,395 @@
+//! A cluster of one node with a simulated replicator.
+
+use raftlog_raft::feature::FeatureLevel;
+use std::time::Duration;
+
+use raftlog_application::entry::{Operation, SessionStamp, running_hash};
+use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicate_log::{ConsumersControl, Operation as ReplicatedOperation};
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{FileName, OpenError};
+
+use super::node::{TestNode, config, empty_disk, executed_through};
+use crate::{
+    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Position, Proposal, Refusal,
+    ReplicatorEvent, Request, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status,
+    StreamEnd, ToReplicator,
+};
+
+/// A replicator that follows the protocol. Tests can make it misbehave.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(super) struct TestReplicator {
+    pub(super) last: OperationPosition,
+    pub(super) executed: OperationPosition,
+    /// Operations that are received and not executed.
+    waiting: Vec<OperationPosition>,
+    /// Executes nothing.
+    pub(super) is_stuck: bool,
+    pub(super) retain_all: bool,
+    /// The last operation before its log.
+    pub(super) begins_after: u64,
+    pub(super) needs_state: bool,
+    /// It has a new state machine, and executes nothing until the node says that no snapshot follows.
+    pub(super) awaits_snapshot: bool,
+    pub(super) state_bytes: usize,
+    /// Does not respond to requests for a snapshot.
+    pub(super) ignores_orders: bool,
+    /// The ID of the pending order.
+    pub(super) order: Option<u64>,
+    /// The state that is being restored.
+    restoring: Option<(StateSnapshot, Vec<u8>)>,
+    /// Number of states that were restored.
+    pub(super) restored: u32,
+    /// The last operation that the node will not need again.
+    pub(super) kept: u64,
+    /// Why the node has closed streams.
+    pub(super) closed: Vec<String>,
+    /// The messages about consumers that the node has sent.
+    pub(super) consumers: Vec<ConsumersControl>,
+}
+
+impl TestReplicator {
+    pub(super) fn with_state_bytes(state_bytes: usize) -> Self {
+        Self {
+            state_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Holds and has executed the operations up to this position.
+    pub(super) fn at(position: OperationPosition) -> Self {
+        Self {
+            last: position,
+            executed: position,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn position(&self) -> Position {
+        Position {
+            has_promised: false,
+            directory_level: None,
+            cluster_id: None,
+            member_id: None,
+            first_index: OperationIndex(if self.retain_all { self.begins_after + 1 } else { 0 }),
+            last: self.last,
+            commit: if self.awaits_snapshot {
+                self.last
+            } else {
+                self.executed
+            },
+            executed: self.executed,
+            needs_state: self.needs_state,
+            on_leader: false,
+            client_port: 0,
+            executes_all: false,
+            awaits_snapshot: self.awaits_snapshot,
+            feature_level: FeatureLevel::LATEST,
+            retain_all: self.retain_all,
+        }
+    }
+
+    fn progress(&self) -> FromReplicator {
+        let mut progress = executed_through(self.executed.index.0, None);
+        progress.last_index = self.last.index;
+        progress.commit_index = self.position().commit.index;
+        FromReplicator::Progress(progress)
+    }
+
+    /// The state after executing this many operations.
+    fn state(&self, index: u64) -> Vec<u8> {
+        let seed = index.to_le_bytes();
+        let counter = 0..=250_u8;
+        let period = seed.len() * counter.len();
+        let pairs = seed.into_iter().cycle().zip(counter.cycle());
+        let pattern: Vec<u8> = pairs.map(|(seed, byte)| seed ^ byte).take(period).collect();
+        // Byte by byte, a debug build would need seconds for a large state.
+        let mut state = pattern.repeat(self.state_bytes.div_ceil(period));
+        state.truncate(self.state_bytes);
+        state
+    }
+
+    /// Takes a message of the node and returns the responses.
+    fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
+        match message {
+            ToReplicator::Copied(_) => panic!("a replicator without a promise gets no copy"),
+            ToReplicator::Start {
+                action,
+                snapshot_follows,
+                ..
+            } => {
+                let has_waited = self.awaits_snapshot;
+                self.awaits_snapshot &= snapshot_follows;
+                if let StartAction::Restore(state) = action {
+                    self.restoring = Some((state, Vec::new()));
+                } else if has_waited {
+                    return self.execute();
+                }
+                Vec::new()
+            }
+            ToReplicator::Feed { operations, .. } => {
+                for operation in operations.unpack() {
+                    self.append(&operation);
+                }
+                self.execute()
+            }
+            ToReplicator::TakeSnapshot { id } => {
+                self.order = Some(id);
+                self.execute()
+            }
+            ToReplicator::Restore { offset, data } => self.restore(offset, &data),
+            ToReplicator::SnapshotKept { index } => {
+                assert!(index >= OperationIndex(self.kept));
+                self.kept = index.0;
+                Vec::new()
+            }
+            ToReplicator::Consumers(control) => {
+                self.consumers.push(control);
+                Vec::new()
+            }
+            // This replicator makes no promise, so the node keeps its whole log.
+            ToReplicator::SealHistory { .. }
+            | ToReplicator::ReadAnswer { .. }
+            | ToReplicator::Query { .. }
+            | ToReplicator::ResultsWanted { .. }
+            | ToReplicator::OutputsWanted { .. }
+            | ToReplicator::Parking(_)
+            | ToReplicator::Leading(_) => Vec::new(),
+        }
+    }
+
+    fn append(&mut self, operation: &ReplicatedOperation) {
+        let index = operation.index;
+        let term = operation.term;
+        assert_eq!(index, self.last.index + 1, "operations are consecutive");
+        let hash = running_hash(self.last.running_hash, index, term, &operation.data);
+        assert_eq!(hash, operation.running_hash);
+        self.last = operation.position();
+        self.waiting.push(self.last);
+    }
+
+    pub(super) fn execute(&mut self) -> Vec<FromReplicator> {
+        if self.is_stuck || self.awaits_snapshot {
+            return vec![self.progress()];
+        }
+        self.executed = self.waiting.drain(..).next_back().unwrap_or(self.executed);
+        let mut messages = vec![self.progress()];
+        if let Some(id) = self.order.take_if(|_| !self.ignores_orders) {
+            messages.extend(self.snapshot(id));
+        }
+        messages
+    }
+
+    /// The state as the chunks that answer this order.
+    pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
+        let state = self.state(self.executed.index.0);
+        let snapshot = StateSnapshot {
+            position: self.executed,
+            size: state.len() as u64,
+        };
+        let chunks: Vec<&[u8]> = if state.is_empty() {
+            vec![&[]]
+        } else {
+            state.chunks(100_000).collect()
+        };
+        let mut offset = 0;
+        let mut messages = Vec::new();
+        for chunk in chunks {
+            messages.push(FromReplicator::Snapshot(SnapshotChunk {
+                id,
+                snapshot: (offset == 0).then_some(snapshot),
+                offset,
+                data: chunk.to_vec().into(),
+            }));
+            offset += chunk.len() as u64;
+        }
+        messages
+    }
+
+    fn restore(&mut self, offset: u64, data: &[u8]) -> Vec<FromReplicator> {
+        let (snapshot, state) = self.restoring.as_mut().expect("the node has announced a state");
+        assert_eq!(offset, state.len() as u64, "chunks come in order");
+        state.extend_from_slice(data);
+        let mut messages = Vec::new();
+        if state.len() as u64 == snapshot.size {
+            let position = snapshot.position;
+            let state = std::mem::take(state);
+            assert!(
+                state == self.state(position.index.0),
+                "wrong state for operation {}",
+                position.index
+            );
+            if self.awaits_snapshot && position.index <= self.last.index {
+                // Its log stays.
+                self.waiting.retain(|later| later.index > position.index);
+                self.executed = position;
+                self.restoring = None;
+                self.restored += 1;
+                return vec![FromReplicator::Position(self.position())];
+            }
+            self.last = position;
+            self.executed = position;
+            if !std::mem::take(&mut self.needs_state) {
+                self.begins_after = position.index.0;
+            }
+            self.restoring = None;
+            self.restored += 1;
+            messages.push(self.progress());
+        }
+        messages
+    }
+}
+
+/// The node and its replicator.
+pub(super) struct Pod {
+    pub(super) node: TestNode,
+    pub(super) replicator: TestReplicator,
+    pub(super) last_request: RequestId,
+    pub(super) config: NodeConfig,
+}
+
+impl Pod {
+    /// Takes a snapshot after this many entries, or only on request if 0.
+    pub(super) fn new(every_operations: u64, state_bytes: usize) -> Self {
+        let policy = SnapshotPolicy {
+            every_operations,
+            every_bytes: None,
+        };
+        Self::with_policy(policy, state_bytes)
+    }
+
+    pub(super) fn with_policy(snapshots: SnapshotPolicy, state_bytes: usize) -> Self {
+        let config = NodeConfig {
+            snapshots,
+            ..config(1)
+        };
+        let replicator = TestReplicator::with_state_bytes(state_bytes);
+        Self::start(config, empty_disk(), replicator).unwrap()
+    }
+
+    pub(super) fn start(
+        config: NodeConfig,
+        disk: MemoryDisk,
+        replicator: TestReplicator,
+    ) -> Result<Self, OpenError> {
+        let mut pod = Self {
+            node: TestNode::open(config.clone(), disk)?,
+            replicator,
+            last_request: 0,
+            config,
+        };
+        pod.node.run(Duration::from_secs(10));
+        pod.connect();
+        Ok(pod)
+    }
+
+    pub(super) fn restart(self) -> Result<Self, OpenError> {
+        Self::start(self.config, self.node.disk, self.replicator)
+    }
+
+    pub(super) fn restart_with(mut self, supports: Supports) -> Result<Self, OpenError> {
+        self.config.supports = supports;
+        self.restart()
+    }
+
+    /// The replicator sends a message.
+    pub(super) fn send(&mut self, message: FromReplicator) {
+        self.event(ReplicatorEvent::Received(message));
+    }
+
+    pub(super) fn event(&mut self, event: ReplicatorEvent) {
+        self.node.handle(Input::Replicator(event));
+        self.node.run(Duration::ZERO);
+    }
+
+    /// The replicator opens a new stream.
+    pub(super) fn connect(&mut self) {
+        self.event(ReplicatorEvent::Closed);
+        self.node.to_replicator.clear();
+        self.node.stream_ends.clear();
+        self.replicator.order = None;
+        self.replicator.restoring = None;
+        self.event(ReplicatorEvent::Opened);
+        self.send(FromReplicator::Position(self.replicator.position()));
+        self.settle();
+    }
+
+    /// Delivers messages until neither side has more.
+    pub(super) fn settle(&mut self) {
+        while !self.node.to_replicator.is_empty() {
+            for message in std::mem::take(&mut self.node.to_replicator) {
+                if matches!(message, ToReplicator::Restore { .. }) {
+                    self.event(ReplicatorEvent::RestoreTaken);
+                }
+                for response in self.replicator.handle(message) {
+                    self.send(response);
+                }
+            }
+        }
+        for end in std::mem::take(&mut self.node.stream_ends) {
+            let (StreamEnd::StartOver { why } | StreamEnd::Close { why }) = end;
+            self.replicator.closed.push(why);
+        }
+    }
+
+    pub(super) fn submit(
+        &mut self,
+        data: Vec<u8>,
+        session: Option<SessionStamp>,
+    ) -> Result<Committed, Refusal> {
+        let data = data.into();
+        self.propose(Proposal::plain(0, Operation { data, session }))
+    }
+
+    pub(super) fn submit_many(&mut self, operations: u64) {
+        for _ in 0..operations {
+            self.submit(b"operation".to_vec(), None).unwrap();
+        }
+    }
+
+    pub(super) fn open_session(&mut self) -> Result<Committed, Refusal> {
+        self.propose(Proposal::open_session(0))
+    }
+
+    pub(super) fn propose(&mut self, proposed: Proposal) -> Result<Committed, Refusal> {
+        self.last_request += 1;
+        let proposal = Proposal {
+            id: self.last_request,
+            ..proposed
+        };
+        self.node.handle(Input::ExecutionAwaited);
+        self.node.handle(Input::Submit(Request::of([proposal])));
+        self.node.run(Duration::from_millis(1));
+        self.settle();
+        let response = self.node.responses.remove(&self.last_request);
+        response.expect("the proposal is committed or refused")
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.node.status()
+    }
+
+    pub(super) fn snapshot_files(&self) -> Vec<FileName> {
+        let names = self.node.disk.names().into_iter();
+        names
+            .filter(|name| name.to_string().starts_with("snapshot-"))
+            .collect()
+    }
+
+    /// Corrupts the last sector of a file that holds data.
+    pub(super) fn corrupt_end(&mut self, file: FileName) {
+        let content = self.node.disk.content(file).unwrap();
+        let at = content.iter().rposition(|&byte| byte != 0).unwrap();
+        assert!(self.node.disk.rot(file, at));
+    }
+}
+
+pub(super) fn stamp(sequence: u64) -> SessionStamp {
+    SessionStamp {
+        client_id: "c".into(),
+        sequence,
+        acknowledged_through: 0,
+    }
+}
