@@ -11,38 +11,41 @@ use std::time::Duration;
 use raftlog_raft::feature::FeatureLevel;
 
 use crate::{
-    error::Error,
-    names::LogName,
-    object::{ArchivePosition, Format, Head, Kind, OPERATION_OVERHEAD, SEGMENT_BYTES, Times},
-    segment::{self, Operation},
+    error::ArchiveError,
+    names::LogObjectName,
+    object::{
+        ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, OPERATION_OVERHEAD,
+        ReceivedTimeRange, SEGMENT_BYTES,
+    },
+    segment::{self, ArchivedOperation},
 };
 
 /// The end of an archive, and the operations that follow it and are not written yet.
 #[derive(Debug)]
-pub struct Chain {
+pub struct SegmentChain {
     cluster: u64,
     flush_interval: Duration,
     end: ArchivePosition,
     /// When the end was seen, by the wall clock.
     end_seen: i64,
-    waiting: Vec<Operation>,
+    waiting: Vec<ArchivedOperation>,
     waiting_bytes: usize,
-    /// When the first of them was taken.
+    /// When the first waiting operation was added.
     waiting_since: Duration,
 }
 
 /// An object to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Object {
+pub struct EncodedLogObject {
     /// Its name.
-    pub name: LogName,
+    pub name: LogObjectName,
     /// Its content.
     pub bytes: Vec<u8>,
 }
 
 /// The reason why an operation or an object does not continue a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Mismatch {
+pub enum ChainMismatchError {
     /// The cluster has left out operations.
     #[error("the log continues with operation {found} after operation {last}")]
     Skipped {
@@ -56,7 +59,7 @@ pub enum Mismatch {
         "operation {index} of cluster {cluster:016x} differs from that in the archive: the cluster has lost operations that were archived; \
          archive it to another URL"
     )]
-    OtherHistory {
+    DivergedHistory {
         /// The cluster that is archived.
         cluster: u64,
         /// An operation with different running hashes.
@@ -76,17 +79,17 @@ pub enum Mismatch {
     Misplaced,
 }
 
-impl From<Mismatch> for Error {
-    fn from(mismatch: Mismatch) -> Self {
+impl From<ChainMismatchError> for ArchiveError {
+    fn from(mismatch: ChainMismatchError) -> Self {
         match mismatch {
             // The next session goes back to the first operation that the archive has without its attributes.
-            Mismatch::Attributes { .. } => Self::temporary(mismatch.to_string()),
-            _ => Self::lasting(mismatch.to_string()),
+            ChainMismatchError::Attributes { .. } => Self::temporary(mismatch.to_string()),
+            _ => Self::permanent(mismatch.to_string()),
         }
     }
 }
 
-impl Chain {
+impl SegmentChain {
     /// Continues the archive that ends there, as seen at the time `wall`, in milliseconds.
     pub fn new(cluster: u64, end: ArchivePosition, flush_interval: Duration, wall: i64) -> Self {
         Self {
@@ -116,7 +119,7 @@ impl Chain {
     }
 
     /// Notes that the archive still ends there at the time `wall`.
-    pub fn saw_end(&mut self, wall: i64) {
+    pub fn confirm_end(&mut self, wall: i64) {
         self.end_seen = wall;
     }
 
@@ -125,9 +128,9 @@ impl Chain {
         self.waiting.last().map_or(self.end, |last| last.position)
     }
 
-    /// Takes the next operation of the log at the time `now`, which may be that of any steady clock. Operations that the archive has
+    /// Adds the next operation of the log at the time `now`, which may be that of any monotonic clock. Operations that the archive has
     /// already are ignored.
-    pub fn take(&mut self, operation: Operation, now: Duration) -> Result<(), Mismatch> {
+    pub fn push(&mut self, operation: ArchivedOperation, now: Duration) -> Result<(), ChainMismatchError> {
         let last = self.last();
         let position = operation.position;
         if position.index < last.index {
@@ -137,7 +140,7 @@ impl Chain {
             return self.compare(position, last);
         }
         if position.index != last.index + 1 {
-            return Err(Mismatch::Skipped {
+            return Err(ChainMismatchError::Skipped {
                 last: last.index,
                 found: position.index,
             });
@@ -145,7 +148,7 @@ impl Chain {
         self.compare(position, operation.position_after(last))?;
         // A full segment without the end of a submission cannot be right, because no submission is as long as a segment.
         if self.is_full() && self.writable().is_empty() {
-            return Err(Mismatch::Attributes {
+            return Err(ChainMismatchError::Attributes {
                 index: position.index,
             });
         }
@@ -158,12 +161,12 @@ impl Chain {
     }
 
     /// The operations of the next segment: whole submissions of one format.
-    fn writable(&self) -> &[Operation] {
-        let end = match self.plain() {
+    fn writable(&self) -> &[ArchivedOperation] {
+        let end = match self.plain_count() {
             0 => self
                 .waiting
                 .iter()
-                .rposition(Operation::ends_submission)
+                .rposition(ArchivedOperation::ends_submission)
                 .map_or(0, |last| last + 1),
             plain => plain,
         };
@@ -171,7 +174,7 @@ impl Chain {
     }
 
     /// Number of the waiting operations without attributes. They precede all others.
-    fn plain(&self) -> usize {
+    fn plain_count(&self) -> usize {
         self.waiting
             .partition_point(|operation| operation.attributes.is_none())
     }
@@ -193,7 +196,7 @@ impl Chain {
     }
 
     /// The next segment of the operations that wait, if any, for a cluster that has committed this feature level.
-    pub fn segment(&self, level: FeatureLevel) -> Result<Option<Object>, Error> {
+    pub fn segment(&self, level: FeatureLevel) -> Result<Option<EncodedLogObject>, ArchiveError> {
         let operations = self.writable();
         let Some(last) = operations.last().map(|operation| operation.position) else {
             return Ok(None);
@@ -205,7 +208,7 @@ impl Chain {
             segment::encode(self.cluster, self.end, operations)
         };
         let bytes = bytes.ok_or_else(|| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "operations {} to {} cannot be encoded as a segment: check the log with 'raftctl verify'",
                 self.end.index + 1,
                 last.index
@@ -216,15 +219,22 @@ impl Chain {
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
     /// end of the archive.
-    pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<Object> {
-        let head = Head::new(Kind::Gap, self.cluster, self.end, last, Times::at(wall), &[]);
+    pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<EncodedLogObject> {
+        let head = ArchiveObjectHead::new(
+            ArchiveObjectKind::Gap,
+            self.cluster,
+            self.end,
+            last,
+            ReceivedTimeRange::at(wall),
+            &[],
+        );
         (last.index > self.end.index).then(|| self.object(last, head.encode(&[])))
     }
 
-    fn object(&self, last: ArchivePosition, bytes: Vec<u8>) -> Object {
-        Object {
-            name: LogName {
-                format: Format::of(last),
+    fn object(&self, last: ArchivePosition, bytes: Vec<u8>) -> EncodedLogObject {
+        EncodedLogObject {
+            name: LogObjectName {
+                format: ArchiveObjectFormat::of(last),
                 first: self.end.index + 1,
             },
             bytes,
@@ -233,10 +243,12 @@ impl Chain {
 
     /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it. If that has
     /// left out the attributes of operations, these keep waiting.
-    pub fn advance(&mut self, head: &Head, wall: i64) -> Result<(), Mismatch> {
-        if head.cluster != self.cluster || head.kind == Kind::Snapshot || head.before.index != self.end.index
+    pub fn advance(&mut self, head: &ArchiveObjectHead, wall: i64) -> Result<(), ChainMismatchError> {
+        if head.cluster != self.cluster
+            || head.kind == ArchiveObjectKind::Snapshot
+            || head.before.index != self.end.index
         {
-            return Err(Mismatch::Misplaced);
+            return Err(ChainMismatchError::Misplaced);
         }
         self.compare(head.before, self.end)?;
         let mut archived = self
@@ -246,14 +258,14 @@ impl Chain {
             && operation.position.index == head.after.index
         {
             let mut position = operation.position;
-            if head.format == Format::Plain {
+            if head.format == ArchiveObjectFormat::Plain {
                 position.attributes_hash = 0;
             }
             self.compare(position, head.after)?;
         }
         let mut end = head.after;
-        if head.format == Format::Plain && self.plain() < archived {
-            archived = self.plain();
+        if head.format == ArchiveObjectFormat::Plain && self.plain_count() < archived {
+            archived = self.plain_count();
             end = self
                 .waiting
                 .get(archived.wrapping_sub(1))
@@ -267,14 +279,14 @@ impl Chain {
         Ok(())
     }
 
-    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), Mismatch> {
+    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), ChainMismatchError> {
         if found == expected {
             return Ok(());
         }
         if (found.index, found.running_hash) == (expected.index, expected.running_hash) {
-            return Err(Mismatch::Attributes { index: found.index });
+            return Err(ChainMismatchError::Attributes { index: found.index });
         }
-        Err(Mismatch::OtherHistory {
+        Err(ChainMismatchError::DivergedHistory {
             cluster: self.cluster,
             index: found.index,
         })
@@ -292,16 +304,16 @@ mod tests {
     const LEVEL: FeatureLevel = FeatureLevel::LATEST;
     const INTERVAL: Duration = Duration::from_mins(1);
 
-    fn chain(end: ArchivePosition, waiting: &[Operation]) -> Chain {
-        let mut chain = Chain::new(CLUSTER, end, INTERVAL, 0);
+    fn chain(end: ArchivePosition, waiting: &[ArchivedOperation]) -> SegmentChain {
+        let mut chain = SegmentChain::new(CLUSTER, end, INTERVAL, 0);
         for operation in waiting {
-            chain.take(operation.clone(), Duration::from_secs(1)).unwrap();
+            chain.push(operation.clone(), Duration::from_secs(1)).unwrap();
         }
         chain
     }
 
-    fn head(object: &Object) -> Head {
-        Head::decode(&object.bytes).unwrap()
+    fn head(object: &EncodedLogObject) -> ArchiveObjectHead {
+        ArchiveObjectHead::decode(&object.bytes).unwrap()
     }
 
     #[test]
@@ -322,7 +334,7 @@ mod tests {
             assert_eq!(chain.waiting.len(), waiting, "{name}");
             // The log delivers the rest, and repeats operations.
             for operation in &log[3..] {
-                chain.take(operation.clone(), Duration::ZERO).unwrap();
+                chain.push(operation.clone(), Duration::ZERO).unwrap();
             }
             let next = chain.segment(LEVEL).unwrap().unwrap();
             assert_eq!(next.name.first, end as u64 + 1, "{name}");
@@ -337,18 +349,24 @@ mod tests {
         let mut log = plain.clone();
         add_attributes(&mut log, 8);
         let own = head(&chain(start, &log[..14]).segment(LEVEL).unwrap().unwrap());
-        assert_eq!((own.format, own.after), (Format::Plain, log[6].position));
+        assert_eq!(
+            (own.format, own.after),
+            (ArchiveObjectFormat::Plain, log[6].position)
+        );
         // An archiver of an earlier version may be faster, and write past the first operation with attributes.
         let released = |count: usize| head(&chain(start, &plain[..count]).segment(LEVEL).unwrap().unwrap());
         for found in [own, released(10), released(20)] {
             let mut chain = chain(start, &log[..14]);
             chain.advance(&found, 0).unwrap();
             let next = chain.segment(LEVEL).unwrap().unwrap();
-            assert_eq!((next.name.format, next.name.first), (Format::Attributes, 8));
+            assert_eq!(
+                (next.name.format, next.name.first),
+                (ArchiveObjectFormat::Attributes, 8)
+            );
             assert_eq!(head(&next).after, log[11].position);
             chain.advance(&head(&next), 0).unwrap();
             assert_eq!((chain.due(), chain.segment(LEVEL).unwrap()), (None, None));
-            chain.take(log[14].clone(), Duration::ZERO).unwrap();
+            chain.push(log[14].clone(), Duration::ZERO).unwrap();
             assert_eq!(
                 head(&chain.segment(LEVEL).unwrap().unwrap()).after,
                 log[14].position
@@ -364,8 +382,8 @@ mod tests {
         let mut changed = log[1].clone();
         changed.attributes.as_mut().unwrap().time.0 += 1;
         for (end, next) in [(&log[0], &changed), (&log[0], &plain[1]), (&plain[0], &log[1])] {
-            let taken = chain(end.position, &[]).take(next.clone(), Duration::ZERO);
-            assert_eq!(taken, Err(Mismatch::Attributes { index: 2 }));
+            let taken = chain(end.position, &[]).push(next.clone(), Duration::ZERO);
+            assert_eq!(taken, Err(ChainMismatchError::Attributes { index: 2 }));
         }
     }
 
@@ -375,29 +393,33 @@ mod tests {
         let log = operations(start, 4, 0);
         let mut other = log.clone();
         other[1].data = Bytes::from_static(b"different");
-        other[1].position = segment::next(other[0].position, other[1].term, &other[1].data);
+        other[1].position = segment::next_position(other[0].position, other[1].term, &other[1].data);
         let mut archived = chain(start, &log[..2]);
         let ours = head(&archived.segment(LEVEL).unwrap().unwrap());
         let theirs = head(&chain(start, &other[..2]).segment(LEVEL).unwrap().unwrap());
         assert_eq!(
             archived.advance(&theirs, 0),
-            Err(Mismatch::OtherHistory {
+            Err(ChainMismatchError::DivergedHistory {
                 cluster: CLUSTER,
                 index: 2
             })
         );
         archived.advance(&ours, 0).unwrap();
-        assert!(archived.take(other[1].clone(), Duration::ZERO).is_err());
-        assert!(archived.take(log[3].clone(), Duration::ZERO).is_err(), "a gap");
+        assert!(archived.push(other[1].clone(), Duration::ZERO).is_err());
+        assert!(archived.push(log[3].clone(), Duration::ZERO).is_err(), "a gap");
         for head in [
-            Head { cluster: 6, ..ours },
-            Head {
-                kind: Kind::Snapshot,
+            ArchiveObjectHead { cluster: 6, ..ours },
+            ArchiveObjectHead {
+                kind: ArchiveObjectKind::Snapshot,
                 ..ours
             },
             ours,
         ] {
-            assert_eq!(archived.advance(&head, 0), Err(Mismatch::Misplaced), "{head:?}");
+            assert_eq!(
+                archived.advance(&head, 0),
+                Err(ChainMismatchError::Misplaced),
+                "{head:?}"
+            );
         }
         assert_eq!(
             archived.end(),
@@ -413,8 +435,8 @@ mod tests {
         let mut last = ArchivePosition::default();
         while !chain.is_full() {
             let data = Bytes::from(vec![7; 1 << 20]);
-            last = segment::next(last, 1, &data);
-            let operation = Operation {
+            last = segment::next_position(last, 1, &data);
+            let operation = ArchivedOperation {
                 position: last,
                 term: 1,
                 received: 0,
@@ -423,7 +445,7 @@ mod tests {
                 is_erased: false,
             };
             chain
-                .take(operation, Duration::from_secs(10 * last.index))
+                .push(operation, Duration::from_secs(10 * last.index))
                 .unwrap();
             if last.index == 1 {
                 assert_eq!(chain.due(), Some(Duration::from_secs(70)));
@@ -441,9 +463,9 @@ mod tests {
             &operations(ArchivePosition::default(), 1, 0),
         );
         let known = Duration::from_secs(1);
-        let is_outdated = |chain: &Chain, wall| chain.is_outdated(wall, known);
+        let is_outdated = |chain: &SegmentChain, wall| chain.is_outdated(wall, known);
         assert!(!is_outdated(&chain, 1_000) && is_outdated(&chain, 1_001) && is_outdated(&chain, -1_001));
-        chain.saw_end(1_000);
+        chain.confirm_end(1_000);
         assert!(!is_outdated(&chain, 2_000));
         let written = head(&chain.segment(LEVEL).unwrap().unwrap());
         chain.advance(&written, 2_000).unwrap();
@@ -458,7 +480,7 @@ mod tests {
         let gap = head(&chain.gap(log[3].position, 0).unwrap());
         assert_eq!(
             (gap.kind, gap.first(), gap.after),
-            (Kind::Gap, 4, log[3].position)
+            (ArchiveObjectKind::Gap, 4, log[3].position)
         );
     }
 }

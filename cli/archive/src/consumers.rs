@@ -1,6 +1,6 @@
 //! The tables of consumers in an archive, and their retention.
 //!
-//! A table is a format version, 1, followed by each consumer as [`Changes`] of an empty table. It has no errors of workers, and no
+//! A table is a format version, 1, followed by each consumer as [`ReplicatedTableDelta`] of an empty table. It has no errors of workers, and no
 //! leases, waits or updates. It is stored in parts of [`PART_BYTES`], of which the last is shorter. The first part is written last, so it
 //! shows that the table is complete.
 
@@ -13,17 +13,17 @@ use raftlog_application::table::{CHANGES_BYTES_MAX, Changes, GROUPS_MAX, Table};
 use raftlog_consumers::stored::{self, Stored};
 
 use crate::{
-    contents::Contents,
-    error::{Error, unless_temporary},
-    names::{self, Named, Sighting, TableName},
+    contents::ArchiveContents,
+    error::{ArchiveError, unless_temporary},
+    names::{self, ConsumerTableName, ParsedObjectName, TableTimeRecord},
     snapshot::PART_BYTES,
-    store::Store,
+    store::ArchiveStore,
 };
 
 const VERSION: u8 = 1;
 const PARTS_MAX: usize = GROUPS_MAX * (CHANGES_BYTES_MAX + 2) / PART_BYTES + 1;
-/// The content of each [`Sighting`].
-const SIGHTING_TEXT: &str = "The name of this object says when the cluster got a table of consumers.\n";
+/// The content of each [`TableTimeRecord`].
+const TIME_RECORD_TEXT: &str = "The name of this object says when the cluster got a table of consumers.\n";
 const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
 
 /// Consumers by name.
@@ -31,7 +31,7 @@ pub type StoredConsumers = BTreeMap<Arc<str>, Stored>;
 
 /// The table of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Exported {
+pub struct ExportedConsumerTable {
     /// The last committed operation.
     pub index: u64,
     /// It rises with each change of the table.
@@ -40,7 +40,7 @@ pub struct Exported {
     pub consumers: StoredConsumers,
 }
 
-/// Decodes consecutive [`Changes`] of an empty table.
+/// Decodes consecutive [`ReplicatedTableDelta`] of an empty table.
 pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, DecodeError> {
     let mut table = Table::default();
     while !encoded.is_empty() {
@@ -74,26 +74,26 @@ pub(crate) fn clear_errors(consumers: &mut StoredConsumers) {
     }
 }
 
-/// Writes a table and its sighting. Returns their length.
+/// Writes a table and its time record. Returns their length.
 pub(crate) async fn write(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
-    mut table: Exported,
-    sighting: Sighting,
-) -> Result<u64, Error> {
+    mut table: ExportedConsumerTable,
+    sighting: TableTimeRecord,
+) -> Result<u64, ArchiveError> {
     clear_errors(&mut table.consumers);
     table.consumers.values_mut().for_each(Stored::forget_workers);
     let mut encoded = vec![VERSION];
     for changes in changes(&table.consumers) {
         changes.encode(&mut encoded);
     }
-    let name = TableName {
+    let name = ConsumerTableName {
         index: table.index,
         revision: table.revision,
         crc: crc32fast::hash(&encoded),
     };
     store
-        .create(&sighting.path(cluster, name), SIGHTING_TEXT.into())
+        .create(&sighting.path(cluster, name), TIME_RECORD_TEXT.into())
         .await?;
     let encoded = Bytes::from(encoded);
     for part in (0..=encoded.len() / PART_BYTES).rev() {
@@ -102,11 +102,15 @@ pub(crate) async fn write(
             .create(&name.path(cluster, part), encoded.slice(range))
             .await?;
     }
-    Ok((encoded.len() + SIGHTING_TEXT.len()) as u64)
+    Ok((encoded.len() + TIME_RECORD_TEXT.len()) as u64)
 }
 
 /// Reads a table, and checks it.
-pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result<StoredConsumers, Error> {
+pub(crate) async fn read(
+    store: &ArchiveStore,
+    cluster: u64,
+    name: ConsumerTableName,
+) -> Result<StoredConsumers, ArchiveError> {
     let path = name.path(cluster, 0);
     let mut encoded = Vec::new();
     for number in 0..PARTS_MAX {
@@ -120,7 +124,7 @@ pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result
         return Err(store.corrupt(&path, "its checksum does not match"));
     }
     if encoded.first() != Some(&VERSION) {
-        return Err(Error::newer(format!(
+        return Err(ArchiveError::newer_format(format!(
             "{path} in {} has a newer format: use a newer binary",
             store.url()
         )));
@@ -130,15 +134,15 @@ pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result
 
 /// Reads the first intact one of these tables. Each table before it adds a line to `problems`.
 pub(crate) async fn first_intact(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
-    names: &mut (dyn Iterator<Item = &TableName> + Send),
+    names: &mut (dyn Iterator<Item = &ConsumerTableName> + Send),
     problems: &mut Vec<String>,
-) -> Result<Option<(TableName, StoredConsumers)>, Error> {
+) -> Result<Option<(ConsumerTableName, StoredConsumers)>, ArchiveError> {
     for &name in names {
         match unless_temporary(read(store, cluster, name).await)? {
             Ok(consumers) => return Ok(Some((name, consumers))),
-            Err(error) if error.is_newer() => return Err(error),
+            Err(error) if error.is_newer_format() => return Err(error),
             Err(error) => problems.push(error.to_string()),
         }
     }
@@ -147,10 +151,14 @@ pub(crate) async fn first_intact(
 
 /// Splits the tables into earlier and later ones. A table is earlier if it is known to be from before the operation `index`, or from before
 /// both the next operation and `time`.
-pub(crate) fn split(contents: &Contents, index: u64, time: Option<i64>) -> (&[TableName], &[TableName]) {
-    let is_earlier = |name: &TableName| {
+pub(crate) fn split(
+    contents: &ArchiveContents,
+    index: u64,
+    time: Option<i64>,
+) -> (&[ConsumerTableName], &[ConsumerTableName]) {
+    let is_earlier = |name: &ConsumerTableName| {
         let is_in_time = contents
-            .sightings
+            .time_records
             .get(name)
             .is_some_and(|sighting| Some(sighting.time) <= time);
         name.index < index || (name.index == index && is_in_time)
@@ -162,11 +170,11 @@ pub(crate) fn split(contents: &Contents, index: u64, time: Option<i64>) -> (&[Ta
 /// The first operation that a consumer needs and that the archive still has. Three tables count: the last before the operation `base` and
 /// `time`, the first after them, and the newest.
 pub(crate) async fn first_needed(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     base: u64,
     time: i64,
-) -> Result<u64, Error> {
+) -> Result<u64, ArchiveError> {
     let kept = contents.log.first().map_or(0, |listed| listed.first);
     let (earlier, later) = split(contents, base, Some(time));
     // `verify` reports a corrupt table, which must not stop retention for ever.
@@ -187,16 +195,21 @@ pub(crate) async fn first_needed(
 /// The objects of the tables that no restore from the operation `base` and `time` on needs. The first part of each comes first.
 ///
 /// A whole history can be restored to any operation. So the first table of each day stays, and its consumers repeat about a day at most.
-pub(crate) fn outdated(all: &[(String, u64)], contents: &Contents, base: u64, time: i64) -> Vec<String> {
+pub(crate) fn outdated(
+    all: &[(String, u64)],
+    contents: &ArchiveContents,
+    base: u64,
+    time: i64,
+) -> Vec<String> {
     let (earlier, _) = split(contents, base, Some(time));
-    let day_of = |name| Some(contents.sightings.get(name)?.time / DAY_MILLISECONDS);
+    let day_of = |name| Some(contents.time_records.get(name)?.time / DAY_MILLISECONDS);
     let mut days = BTreeSet::new();
     let daily: BTreeSet<_> = earlier
         .iter()
         .filter(|name| contents.retains_all && days.insert(day_of(*name)))
         .collect();
     let is_outdated = |name: &&String| match names::parse(contents.cluster, name) {
-        Some(Named::Table(table, _) | Named::Sighting(table, _)) => {
+        Some(ParsedObjectName::Table(table, _) | ParsedObjectName::TimeRecord(table, _)) => {
             Some(&table) < earlier.last() && !daily.contains(&table)
         }
         _ => false,

@@ -1,6 +1,6 @@
 //! The objects of a cluster, as one log.
 //!
-//! A cluster has a list of objects in each [`Format`]. They overlap if an archiver of an earlier version ran at feature level 3: it writes plain
+//! A cluster has a list of objects in each [`ArchiveObjectFormat`]. They overlap if an archiver of an earlier version ran at feature level 3: it writes plain
 //! objects, whatever attributes the operations have. Each operation is taken from a segment with attributes if there is such a segment, and
 //! otherwise from a plain object. So some objects count only in part, and others not at all.
 
@@ -8,29 +8,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::{
-    delivery::Progress,
+    delivery::ExecutorProgressRecord,
     level,
-    names::{self, LogName, Named, RuleName, Sighting, SnapshotName, TableName},
-    object::Format,
+    names::{
+        self, ConsumerTableName, ErasureRuleName, LogObjectName, ParsedObjectName, SnapshotName,
+        TableTimeRecord,
+    },
+    object::ArchiveObjectFormat,
 };
 
 /// The rules of erasures, as far as the names of objects describe them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RuleNames {
+pub struct ErasureRuleNames {
     /// By index. Two archivers may both store a rule, and the earlier copy counts.
-    pub(crate) stored: BTreeMap<u64, RuleName>,
+    pub(crate) stored: BTreeMap<u64, ErasureRuleName>,
     /// The indexes of the rules whose data no object has any more.
     pub(crate) applied: BTreeSet<u64>,
 }
 
-impl RuleNames {
-    pub(crate) fn add(&mut self, name: RuleName) {
+impl ErasureRuleNames {
+    pub(crate) fn add(&mut self, name: ErasureRuleName) {
         let known = self.stored.entry(name.index).or_insert(name);
         *known = name.min(*known);
     }
 
     /// The rules that are not applied yet.
-    pub(crate) fn pending(&self) -> impl Iterator<Item = RuleName> {
+    pub(crate) fn pending(&self) -> impl Iterator<Item = ErasureRuleName> {
         self.stored
             .values()
             .copied()
@@ -40,9 +43,9 @@ impl RuleNames {
 
 /// An object of the log, or the part of it that counts: a segment or a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedLogObject {
     /// The object.
-    pub name: LogName,
+    pub name: LogObjectName,
     /// Its first operation that counts.
     pub first: u64,
     /// Its operations after this index do not count. It may end earlier.
@@ -51,9 +54,9 @@ pub struct Listed {
     pub bytes: u64,
 }
 
-impl Listed {
+impl ListedLogObject {
     /// An object that counts as a whole.
-    pub fn whole(name: LogName, bytes: u64) -> Self {
+    pub fn whole(name: LogObjectName, bytes: u64) -> Self {
         Self {
             name,
             first: name.first,
@@ -70,32 +73,32 @@ impl Listed {
 
 /// The names under the prefix of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Contents {
+pub struct ArchiveContents {
     /// The ID of the cluster.
     pub cluster: u64,
     /// Segments and gaps, in the order of their operations.
-    pub log: Vec<Listed>,
+    pub log: Vec<ListedLogObject>,
     /// The objects of the log in the format with attributes, in order, whether they count or not.
-    pub with_attributes: Vec<Listed>,
+    pub with_attributes: Vec<ListedLogObject>,
     /// The complete snapshots, in the order of their operations.
     pub snapshots: Vec<SnapshotName>,
     /// The complete tables of consumers, the oldest first.
-    pub tables: Vec<TableName>,
+    pub tables: Vec<ConsumerTableName>,
     /// When the cluster got these tables, as far as the archiver has recorded it.
-    pub sightings: BTreeMap<TableName, Sighting>,
+    pub time_records: BTreeMap<ConsumerTableName, TableTimeRecord>,
     /// The newest record of the executor `http` or `exec`.
-    pub progress: Option<Progress>,
+    pub progress: Option<ExecutorProgressRecord>,
     /// The records of feature levels.
-    pub levels: Vec<level::Record>,
+    pub levels: Vec<level::FeatureLevelRecord>,
     /// The rules of erasures.
-    pub rules: RuleNames,
+    pub rules: ErasureRuleNames,
     /// The cluster has run with `--retain-all`.
     pub retains_all: bool,
     /// Length of all objects.
     pub bytes: u64,
 }
 
-impl Contents {
+impl ArchiveContents {
     /// Sorts the names by their kind. The log has only the plain objects until [`merge`] adds the others.
     pub(crate) fn unmerged(cluster: u64, names: &[(String, u64)]) -> Self {
         let mut contents = Self {
@@ -105,24 +108,28 @@ impl Contents {
         for (name, bytes) in names {
             contents.bytes += bytes;
             match names::parse(cluster, name) {
-                Some(Named::Log(name)) => match name.format {
-                    Format::Plain => contents.log.push(Listed::whole(name, *bytes)),
-                    Format::Attributes => contents.with_attributes.push(Listed::whole(name, *bytes)),
+                Some(ParsedObjectName::Log(name)) => match name.format {
+                    ArchiveObjectFormat::Plain => contents.log.push(ListedLogObject::whole(name, *bytes)),
+                    ArchiveObjectFormat::Attributes => contents
+                        .with_attributes
+                        .push(ListedLogObject::whole(name, *bytes)),
                 },
                 // Earlier archivers saved snapshots of empty clusters, which cannot be read.
-                Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
-                Some(Named::Level(record)) => contents.levels.push(record),
-                Some(Named::Rule(name)) => contents.rules.add(name),
-                Some(Named::Applied(index)) => _ = contents.rules.applied.insert(index),
-                Some(Named::RetainAll) => contents.retains_all = true,
-                Some(Named::Table(name, 0)) => contents.tables.push(name),
-                Some(Named::Sighting(table, sighting)) => _ = contents.sightings.insert(table, sighting),
-                Some(Named::Progress(record)) => {
+                Some(ParsedObjectName::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
+                Some(ParsedObjectName::Level(record)) => contents.levels.push(record),
+                Some(ParsedObjectName::Rule(name)) => contents.rules.add(name),
+                Some(ParsedObjectName::Applied(index)) => _ = contents.rules.applied.insert(index),
+                Some(ParsedObjectName::RetainAll) => contents.retains_all = true,
+                Some(ParsedObjectName::Table(name, 0)) => contents.tables.push(name),
+                Some(ParsedObjectName::TimeRecord(table, sighting)) => {
+                    _ = contents.time_records.insert(table, sighting)
+                }
+                Some(ParsedObjectName::Progress(record)) => {
                     contents.progress = contents
                         .progress
                         .into_iter()
                         .chain([record])
-                        .max_by_key(Progress::order);
+                        .max_by_key(ExecutorProgressRecord::sort_key);
                 }
                 _ => {}
             }
@@ -137,26 +144,29 @@ impl Contents {
     }
 
     /// The objects that have any of these operations.
-    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[Listed] {
+    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[ListedLogObject] {
         covering(&self.log, indexes)
     }
 
     /// The object that has this operation, unless the operation is after the end of the archive.
-    pub fn containing(&self, index: u64) -> Option<Listed> {
+    pub fn containing(&self, index: u64) -> Option<ListedLogObject> {
         self.covering(&(index..=index)).first().copied()
     }
 
     /// The name of a missing object that begins with this operation, in the format of the next object, or else of the last.
-    pub(crate) fn name_of_missing(&self, first: u64) -> LogName {
+    pub(crate) fn name_of_missing(&self, first: u64) -> LogObjectName {
         let next = self.log.iter().find(|listed| listed.first > first);
         let neighbour = next.or(self.log.last());
-        let format = neighbour.map_or(Format::Plain, |listed| listed.name.format);
-        LogName { format, first }
+        let format = neighbour.map_or(ArchiveObjectFormat::Plain, |listed| listed.name.format);
+        LogObjectName { format, first }
     }
 }
 
 /// The objects of `log` that have any of these operations.
-pub(crate) fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed] {
+pub(crate) fn covering<'a>(
+    log: &'a [ListedLogObject],
+    indexes: &RangeInclusive<u64>,
+) -> &'a [ListedLogObject] {
     if indexes.is_empty() {
         return &[];
     }
@@ -167,11 +177,16 @@ pub(crate) fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> 
 
 /// Merges the `plain` objects, which end with the operation `plain_end`, and the `others`, which have attributes and end with `end` if that
 /// is known. Plain objects count before the objects with attributes, in their gaps, and after them.
-pub(crate) fn merge(plain: &[Listed], plain_end: u64, others: &[Listed], end: Option<u64>) -> Vec<Listed> {
+pub(crate) fn merge(
+    plain: &[ListedLogObject],
+    plain_end: u64,
+    others: &[ListedLogObject],
+    end: Option<u64>,
+) -> Vec<ListedLogObject> {
     let plain_part = |first: u64, through: u64| {
         covering(plain, &(first..=through))
             .iter()
-            .map(move |listed| Listed {
+            .map(move |listed| ListedLogObject {
                 first: listed.first.max(first),
                 through,
                 ..*listed
@@ -188,7 +203,7 @@ pub(crate) fn merge(plain: &[Listed], plain_end: u64, others: &[Listed], end: Op
             && plain_start <= last
         {
             if listed.first < plain_start {
-                log.push(Listed {
+                log.push(ListedLogObject {
                     through: plain_start - 1,
                     ..listed
                 });
@@ -213,10 +228,16 @@ mod tests {
 
     #[test]
     fn plain_objects_count_only_where_no_segment_has_attributes() {
-        let object = |format, first, bytes| Listed::whole(LogName { format, first }, bytes);
-        let plain = [1, 11, 21].map(|first| object(Format::Plain, first, 500));
-        let segment = |first| object(Format::Attributes, first, 500);
-        let gap = |first| object(Format::Attributes, first, Format::Attributes.head_bytes() as u64);
+        let object = |format, first, bytes| ListedLogObject::whole(LogObjectName { format, first }, bytes);
+        let plain = [1, 11, 21].map(|first| object(ArchiveObjectFormat::Plain, first, 500));
+        let segment = |first| object(ArchiveObjectFormat::Attributes, first, 500);
+        let gap = |first| {
+            object(
+                ArchiveObjectFormat::Attributes,
+                first,
+                ArchiveObjectFormat::Attributes.head_bytes() as u64,
+            )
+        };
         for (others, end, expected) in [
             (&[segment(31)][..], 40, "p1 p11 p21 a31"),
             (&[segment(15)], 40, "p1 p11 a15"),
@@ -226,8 +247,8 @@ mod tests {
             (&[gap(25), segment(35)], 40, "p1 p11 p21 p21@25 a25@31 a35"),
             (&[segment(1), gap(15)], 25, "a1 p11@15 p21 p21@26"),
         ] {
-            let show = |listed: &Listed| {
-                let format = if listed.name.format == Format::Plain {
+            let show = |listed: &ListedLogObject| {
+                let format = if listed.name.format == ArchiveObjectFormat::Plain {
                     'p'
                 } else {
                     'a'

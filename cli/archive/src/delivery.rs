@@ -11,14 +11,14 @@ pub(crate) const TEXT: &str = "The name of this object is the executor's last ex
 
 /// An executor that delivers operations to something outside the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Executor {
+pub enum DeliveryExecutorKind {
     /// It calls a URL.
     Http,
     /// It runs a command.
     Exec,
 }
 
-impl Executor {
+impl DeliveryExecutorKind {
     /// The executor with this name in `--executor`; `None` for the other executors.
     pub fn of(kind: &str) -> Option<Self> {
         [Self::Http, Self::Exec]
@@ -37,16 +37,16 @@ impl Executor {
 
 /// The progress of such an executor at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Progress {
-    /// Each operation up to this index is delivered or parked, or was given up on purpose.
+pub struct ExecutorProgressRecord {
+    /// Each operation up to this index is delivered or parked, or was discarded on purpose.
     pub executed: u64,
     /// The first parked operation; 0 if there is none.
     pub first_parked: u64,
     /// The executor.
-    pub executor: Executor,
+    pub executor: DeliveryExecutorKind,
 }
 
-impl Progress {
+impl ExecutorProgressRecord {
     /// The progress of a cluster by the statuses of its nodes; `None` if none has a connected replicator with such an executor.
     ///
     /// If only the leader executes, the others merely learn of its progress later, so the furthest counts. Otherwise each replicator may
@@ -59,13 +59,13 @@ impl Progress {
             let progress = Self {
                 executed: replicator.executed_index,
                 first_parked: executor.parking.as_ref().map_or(0, |parking| parking.first_index),
-                executor: Executor::of(&executor.kind)?,
+                executor: DeliveryExecutorKind::of(&executor.kind)?,
             };
             Some((progress, executor.on_leader))
         });
         let progresses = all.clone().map(|(progress, _)| progress);
         if all.clone().all(|(_, is_on_leader)| is_on_leader) {
-            progresses.max_by_key(Self::order)
+            progresses.max_by_key(Self::sort_key)
         } else {
             progresses.min_by_key(Self::first_undelivered)
         }
@@ -80,14 +80,14 @@ impl Progress {
     }
 
     /// A key for sorting, which is higher for a later progress.
-    pub(crate) fn order(&self) -> (u64, u64) {
+    pub(crate) fn sort_key(&self) -> (u64, u64) {
         (self.executed, self.first_undelivered())
     }
 }
 
 /// The delivery state of the operations up to a target, as an archive shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Delivery {
+pub enum ArchivedDeliveryState {
     /// None of them still had to be delivered.
     Complete,
     /// The operations from this index on may not have been delivered.
@@ -99,17 +99,22 @@ pub enum Delivery {
 /// The delivery up to `target`, by the `newest` record; `None` if the cluster has no such executor. `snapshot_index` and
 /// `snapshot_executor` describe the snapshot nearest to the target. The executor may have changed since that snapshot.
 pub(crate) fn at(
-    newest: Option<Progress>,
+    newest: Option<ExecutorProgressRecord>,
     target: u64,
     snapshot_index: u64,
     snapshot_executor: &str,
-) -> Option<(Executor, Delivery)> {
-    let in_snapshot = Executor::of(snapshot_executor);
+) -> Option<(DeliveryExecutorKind, ArchivedDeliveryState)> {
+    let in_snapshot = DeliveryExecutorKind::of(snapshot_executor);
     let record = newest.filter(|record| in_snapshot.is_some() || record.executed >= snapshot_index);
     match record {
-        None => Some((in_snapshot?, Delivery::Unknown)),
-        Some(record) if record.first_undelivered() > target => Some((record.executor, Delivery::Complete)),
-        Some(record) => Some((record.executor, Delivery::Before(record.first_undelivered()))),
+        None => Some((in_snapshot?, ArchivedDeliveryState::Unknown)),
+        Some(record) if record.first_undelivered() > target => {
+            Some((record.executor, ArchivedDeliveryState::Complete))
+        }
+        Some(record) => Some((
+            record.executor,
+            ArchivedDeliveryState::Before(record.first_undelivered()),
+        )),
     }
 }
 
@@ -151,7 +156,7 @@ mod tests {
                 (false, 0, 0),
             ]
             .map(status);
-            let first = Progress::of(&statuses).map(|progress| progress.first_undelivered());
+            let first = ExecutorProgressRecord::of(&statuses).map(|progress| progress.first_undelivered());
             assert_eq!(first, expected, "{kind}");
         }
     }

@@ -8,17 +8,17 @@ use raftlog_application::restored::is_after_erasure;
 use raftlog_raft::ids::ClusterId;
 
 use crate::{
-    contents::Contents,
-    error::{Error, unless_temporary},
+    contents::ArchiveContents,
+    error::{ArchiveError, unless_temporary},
     names,
-    restore::{Restore, Target},
+    restore::{ArchiveRestore, RestoreTarget},
     snapshot,
-    store::Store,
+    store::ArchiveStore,
 };
 
 /// Archived operations that a restore lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Newer {
+pub struct DescendantOperations {
     url: String,
     cluster: u64,
     /// The last operation that this cluster shares with the archive of the restored cluster.
@@ -26,7 +26,7 @@ pub struct Newer {
     last: u64,
 }
 
-impl fmt::Display for Newer {
+impl fmt::Display for DescendantOperations {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             url,
@@ -45,14 +45,14 @@ impl fmt::Display for Newer {
 
 /// The cluster that another was restored or recovered from, and their last common operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fork {
+pub(crate) struct ClusterForkPoint {
     pub(crate) parent: u64,
     pub(crate) index: u64,
 }
 
 /// The end of a cluster's archive.
 #[derive(Debug, Clone, Copy)]
-struct End {
+struct ArchiveEnd {
     index: u64,
     /// In milliseconds since 1970.
     received: i64,
@@ -60,16 +60,20 @@ struct End {
 
 /// The clusters in one archive, in their relation to a restore.
 #[derive(Debug)]
-pub struct Descendants<'a> {
-    store: &'a Store,
-    restore: &'a Restore<'a>,
-    forks: BTreeMap<u64, Fork>,
-    ends: BTreeMap<u64, End>,
+pub struct DescendantClusters<'a> {
+    store: &'a ArchiveStore,
+    restore: &'a ArchiveRestore<'a>,
+    forks: BTreeMap<u64, ClusterForkPoint>,
+    ends: BTreeMap<u64, ArchiveEnd>,
 }
 
-impl<'a> Descendants<'a> {
+impl<'a> DescendantClusters<'a> {
     /// Looks in `store`. The restore reads from `origin`, which may have the generations in between.
-    pub async fn find(store: &'a Store, origin: &Store, restore: &'a Restore<'a>) -> Result<Self, Error> {
+    pub async fn find(
+        store: &'a ArchiveStore,
+        origin: &ArchiveStore,
+        restore: &'a ArchiveRestore<'a>,
+    ) -> Result<Self, ArchiveError> {
         let mut found = Self {
             store,
             restore,
@@ -114,21 +118,21 @@ impl<'a> Descendants<'a> {
         Ok(found)
     }
 
-    fn fork_at_target(&self) -> Fork {
-        Fork {
+    fn fork_at_target(&self) -> ClusterForkPoint {
+        ClusterForkPoint {
             parent: self.restore.cluster,
             index: self.restore.target.index,
         }
     }
 
     /// The added operations of the descendant that was archived last, among those that have added any.
-    pub fn newest(&self) -> Option<Newer> {
+    pub fn newest(&self) -> Option<DescendantOperations> {
         let newer = self.ends.iter().filter_map(|(cluster, end)| {
             let after = last_shared(&self.forks, *cluster, self.restore.cluster)?.min(self.restore.last);
             (end.index > after).then_some((*cluster, after, end))
         });
         let (cluster, after, end) = newer.max_by_key(|(.., end)| end.received)?;
-        Some(Newer {
+        Some(DescendantOperations {
             url: self.store.url().to_owned(),
             cluster,
             after,
@@ -137,14 +141,14 @@ impl<'a> Descendants<'a> {
     }
 
     /// Whether an earlier restore had this target. Without a [`note_target`], each that ended at the same operation counts.
-    pub async fn was_restored_to(&self, target: Target) -> Result<bool, Error> {
+    pub async fn was_restored_to(&self, target: RestoreTarget) -> Result<bool, ArchiveError> {
         let children = self
             .forks
             .iter()
             .filter(|(_, fork)| fork.parent == self.restore.cluster);
         for (child, fork) in children {
             let had_target = if *fork == self.fork_at_target() {
-                !self.store.has(&note_name(*child, Target::Last)).await?
+                !self.store.has(&note_name(*child, RestoreTarget::Last)).await?
             } else {
                 self.store.has(&note_name(*child, target)).await?
             };
@@ -157,7 +161,11 @@ impl<'a> Descendants<'a> {
 }
 
 /// Records the target of the restore that has created a cluster. Its fork does not show whether a user had chosen that operation.
-pub async fn note_target(store: &Store, cluster: ClusterId, target: Target) -> Result<(), Error> {
+pub async fn note_target(
+    store: &ArchiveStore,
+    cluster: ClusterId,
+    target: RestoreTarget,
+) -> Result<(), ArchiveError> {
     let text = Bytes::from_static(b"The name of this object has the target of a restore.\n");
     store
         .create(&note_name(cluster.get(), target), text)
@@ -167,17 +175,17 @@ pub async fn note_target(store: &Store, cluster: ClusterId, target: Target) -> R
 
 /// The name of the object that records a target. It is outside the cluster's prefix, because a name inside would make a cluster that never
 /// starts look archived.
-fn note_name(cluster: u64, target: Target) -> String {
+fn note_name(cluster: u64, target: RestoreTarget) -> String {
     let target = match target {
-        Target::Last => "end".to_owned(),
-        Target::Index(index) => format!("index-{index}"),
-        Target::Time(micros) => format!("time-{micros}"),
+        RestoreTarget::Last => "end".to_owned(),
+        RestoreTarget::Index(index) => format!("index-{index}"),
+        RestoreTarget::Time(micros) => format!("time-{micros}"),
     };
     format!("restored-{cluster:016x}-to-{target}")
 }
 
 /// The last operation that a cluster shares with its ancestor, or `u64::MAX` with itself; `None` if that is no ancestor.
-fn last_shared(forks: &BTreeMap<u64, Fork>, mut cluster: u64, ancestor: u64) -> Option<u64> {
+fn last_shared(forks: &BTreeMap<u64, ClusterForkPoint>, mut cluster: u64, ancestor: u64) -> Option<u64> {
     let mut shared = u64::MAX;
     // Wrong manifests could form a circle.
     for _ in 0..=forks.len() {
@@ -192,12 +200,15 @@ fn last_shared(forks: &BTreeMap<u64, Fork>, mut cluster: u64, ancestor: u64) -> 
 }
 
 /// The fork in the newest manifest that can be read.
-pub(crate) async fn recorded_fork(store: &Store, contents: &Contents) -> Result<Option<Fork>, Error> {
+pub(crate) async fn recorded_fork(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+) -> Result<Option<ClusterForkPoint>, ArchiveError> {
     for name in contents.snapshots.iter().rev() {
         let read = snapshot::read_manifest(store, contents.cluster, *name).await;
         if let Ok((_, manifest)) = unless_temporary(read)? {
             return Ok(manifest.parent.and_then(|parent| {
-                Some(Fork {
+                Some(ClusterForkPoint {
                     parent: names::parse_cluster(&parent.cluster)?,
                     index: parent.index,
                 })
@@ -208,8 +219,8 @@ pub(crate) async fn recorded_fork(store: &Store, contents: &Contents) -> Result<
 }
 
 /// If the last object cannot be read, names still show some of the operations.
-async fn end(store: &Store, contents: &Contents) -> Result<End, Error> {
-    let mut end = End {
+async fn end(store: &ArchiveStore, contents: &ArchiveContents) -> Result<ArchiveEnd, ArchiveError> {
+    let mut end = ArchiveEnd {
         index: contents.snapshots.last().map_or(0, |name| name.index),
         received: i64::MIN,
     };
@@ -224,7 +235,11 @@ async fn end(store: &Store, contents: &Contents) -> Result<End, Error> {
 }
 
 /// Whether a cluster has the restored operations: it has their hashes, or else the ID that their erasure gives.
-async fn has_target(store: &Store, contents: &Contents, restore: &Restore<'_>) -> Result<bool, Error> {
+async fn has_target(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    restore: &ArchiveRestore<'_>,
+) -> Result<bool, ArchiveError> {
     let ids = ClusterId::new(contents.cluster).zip(ClusterId::new(restore.cluster));
     if ids.is_some_and(|(cluster, parent)| is_after_erasure(cluster, parent)) {
         return Ok(true);
@@ -253,7 +268,9 @@ mod tests {
             (8, 9, 1),
             (9, 8, 1),
         ];
-        let forks = BTreeMap::from(forks.map(|(cluster, parent, index)| (cluster, Fork { parent, index })));
+        let forks = BTreeMap::from(
+            forks.map(|(cluster, parent, index)| (cluster, ClusterForkPoint { parent, index })),
+        );
         for (cluster, ancestor, expected) in [
             (3, 1, Some(10)),
             (4, 1, Some(5)),

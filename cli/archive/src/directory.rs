@@ -12,9 +12,9 @@ use bytes::Bytes;
 use tempfile::{Builder, NamedTempFile};
 
 use crate::{
-    error::Error,
-    objects::{ArchiveFuture, Created, Objects, Replaced},
-    store::Store,
+    backend::{ArchiveFuture, CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
+    error::ArchiveError,
+    store::ArchiveStore,
 };
 
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
@@ -25,16 +25,17 @@ const LOCK: &str = ".lock";
 const FILE_MODE: u32 = 0o666;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Directory {
+pub(crate) struct DirectoryBackend {
     path: Arc<Path>,
     url: String,
 }
 
-impl Directory {
-    pub(crate) fn open(path: &Path, if_missing: IfMissing) -> Result<Self, Error> {
-        let failed =
-            |why: String| Error::lasting(format!("cannot open the archive {}: {why}", path.display()));
-        if if_missing == IfMissing::Create {
+impl DirectoryBackend {
+    pub(crate) fn open(path: &Path, if_missing: MissingDirectoryPolicy) -> Result<Self, ArchiveError> {
+        let failed = |why: String| {
+            ArchiveError::permanent(format!("cannot open the archive {}: {why}", path.display()))
+        };
+        if if_missing == MissingDirectoryPolicy::Create {
             fs::create_dir_all(path).map_err(|error| failed(format!("{error}; check the path")))?;
         }
         if !path.is_dir() {
@@ -47,7 +48,7 @@ impl Directory {
     }
 
     /// Runs a call that blocks, on a thread for such calls.
-    fn run<'a, T: Send + 'static>(
+    fn run_blocking<'a, T: Send + 'static>(
         &'a self,
         action: &'a str,
         object: Option<&'a str>,
@@ -59,7 +60,7 @@ impl Directory {
             let done = done.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
             done.map_err(|error| {
                 let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
-                Error::temporary(format!(
+                ArchiveError::temporary(format!(
                     "cannot {action} {}{object}: {error}; check the disk and the permissions",
                     self.url
                 ))
@@ -68,33 +69,38 @@ impl Directory {
     }
 }
 
-impl Objects for Directory {
+impl ObjectStoreBackend for DirectoryBackend {
     fn url(&self) -> &str {
         &self.url
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome> {
         let owned = name.to_owned();
-        self.run("write to", Some(name), move |path| create(path, &owned, &object))
+        self.run_blocking("write to", Some(name), move |path| create(path, &owned, &object))
     }
 
-    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+    fn replace<'a>(
+        &'a self,
+        name: &'a str,
+        old: Bytes,
+        new: Bytes,
+    ) -> ArchiveFuture<'a, ReplaceObjectOutcome> {
         let owned = name.to_owned();
-        self.run("replace an object of", Some(name), move |path| {
+        self.run_blocking("replace an object of", Some(name), move |path| {
             replace(path, &owned, &old, &new)
         })
     }
 
     fn remove_incomplete<'a>(&'a self, directory: &'a str) -> ArchiveFuture<'a, ()> {
         let directory = directory.to_owned();
-        self.run("delete from", None, move |path| {
+        self.run_blocking("delete from", None, move |path| {
             remove_incomplete(&path.join(directory))
         })
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
         let owned = name.to_owned();
-        self.run("read from", Some(name), move |path| {
+        self.run_blocking("read from", Some(name), move |path| {
             let file = match File::open(path.join(owned)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 file => file?,
@@ -112,7 +118,7 @@ impl Objects for Directory {
         _after: Option<&'a str>,
     ) -> ArchiveFuture<'a, Vec<(String, u64)>> {
         let directory = directory.to_owned();
-        self.run("list", None, move |path| {
+        self.run_blocking("list", None, move |path| {
             let mut found = Vec::new();
             let mut directories = vec![directory];
             while let Some(directory) = directories.pop() {
@@ -131,7 +137,7 @@ impl Objects for Directory {
 
     fn delete<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, ()> {
         let owned = name.to_owned();
-        self.run("delete from", Some(name), move |path| {
+        self.run_blocking("delete from", Some(name), move |path| {
             let file = path.join(owned);
             match fs::remove_file(&file) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -148,7 +154,7 @@ impl Objects for Directory {
     }
 
     fn directories(&self) -> ArchiveFuture<'_, Vec<String>> {
-        self.run("list", None, |path| {
+        self.run_blocking("list", None, |path| {
             let directories = entries(path)?
                 .into_iter()
                 .filter(|(_, metadata)| metadata.is_dir());
@@ -177,31 +183,31 @@ fn entries(directory: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
     Ok(found)
 }
 
-fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
+fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<CreateObjectOutcome> {
     let path = root.join(name);
     let directory = path.parent().unwrap_or(root);
     create_directories(root, directory)?;
     match write_incomplete(directory, object)?.persist_noclobber(&path) {
-        Ok(_) => fsync(directory).map(|()| Created::Now),
+        Ok(_) => fsync(directory).map(|()| CreateObjectOutcome::Created),
         // The other writer may not have fsynced the directory yet.
         Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
-            fsync(directory).map(|()| Created::Before)
+            fsync(directory).map(|()| CreateObjectOutcome::AlreadyExists)
         }
         Err(error) => Err(error.error),
     }
 }
 
-fn replace(root: &Path, name: &str, old: &[u8], new: &[u8]) -> io::Result<Replaced> {
+fn replace(root: &Path, name: &str, old: &[u8], new: &[u8]) -> io::Result<ReplaceObjectOutcome> {
     let path = root.join(name);
     let directory = path.parent().unwrap_or(root);
     let file = write_incomplete(directory, new)?;
     let lock = File::create(root.join(LOCK))?;
     lock.lock()?;
     if fs::read(&path)? != old {
-        return Ok(Replaced::Conflict);
+        return Ok(ReplaceObjectOutcome::Conflict);
     }
     file.persist(&path)?;
-    fsync(directory).map(|()| Replaced::Now)
+    fsync(directory).map(|()| ReplaceObjectOutcome::Replaced)
 }
 
 fn write_incomplete(directory: &Path, object: &[u8]) -> io::Result<NamedTempFile> {
@@ -263,7 +269,7 @@ fn fsync(directory: &Path) -> io::Result<()> {
 
 /// The way to open an archive whose directory does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IfMissing {
+pub enum MissingDirectoryPolicy {
     /// Create the directory and its parents.
     Create,
     /// Return an error.
@@ -271,8 +277,10 @@ pub enum IfMissing {
 }
 
 /// Opens the archive in a local directory.
-pub fn open_directory(path: &Path, if_missing: IfMissing) -> Result<Store, Error> {
-    Ok(Store::new(Arc::new(Directory::open(path, if_missing)?)))
+pub fn open_directory(path: &Path, if_missing: MissingDirectoryPolicy) -> Result<ArchiveStore, ArchiveError> {
+    Ok(ArchiveStore::new(Arc::new(DirectoryBackend::open(
+        path, if_missing,
+    )?)))
 }
 
 #[cfg(test)]
@@ -284,21 +292,24 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("new/archive");
         assert!(
-            Directory::open(&path, IfMissing::Fail)
+            DirectoryBackend::open(&path, MissingDirectoryPolicy::Fail)
                 .unwrap_err()
                 .to_string()
                 .contains("no such directory")
         );
-        let directory = Directory::open(&path, IfMissing::Create).unwrap();
-        assert_eq!(directory.create("a/b/c", "first".into()).await, Ok(Created::Now));
+        let directory = DirectoryBackend::open(&path, MissingDirectoryPolicy::Create).unwrap();
+        assert_eq!(
+            directory.create("a/b/c", "first".into()).await,
+            Ok(CreateObjectOutcome::Created)
+        );
         assert_eq!(
             directory.create("a/b/c", "second".into()).await,
-            Ok(Created::Before)
+            Ok(CreateObjectOutcome::AlreadyExists)
         );
         assert_eq!(directory.read("a/b/c", 99).await, Ok(Some("first".into())));
         assert_eq!(directory.read("a/b/c", 3).await, Ok(Some("fir".into())));
         assert_eq!(directory.read("a/x", 99).await, Ok(None));
-        // The rest of a write that a crash interrupted.
+        // A file left by a write that a crash interrupted.
         fs::write(path.join("a/b/.incomplete-x"), "x").unwrap();
         assert_eq!(directory.list("a", None).await, Ok(vec![("a/b/c".to_owned(), 5)]));
         assert_eq!(directory.list("b", None).await, Ok(Vec::new()));

@@ -1,30 +1,30 @@
 //! The content of an archive, as far as names and heads tell it.
 
 use crate::{
-    error::Error,
-    snapshot::ParentView,
-    store::Store,
-    survey::{Flaw, Survey},
+    error::ArchiveError,
+    scan::{ArchiveDefect, ArchiveScan},
+    snapshot::ParentClusterView,
+    store::ArchiveStore,
 };
 
 /// The archive of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClusterView {
+pub struct ArchivedClusterView {
     /// The ID of the cluster, in 16 hexadecimal digits.
     pub cluster: String,
     /// The cluster that it was recovered from.
-    pub parent: Option<ParentView>,
+    pub parent: Option<ParentClusterView>,
     /// Length of all objects.
     pub bytes: u64,
     /// In the order of their operations.
-    pub chains: Vec<ChainView>,
+    pub chains: Vec<ArchivedChainView>,
     /// One line for each object that is missing, or whose head or length is wrong.
     pub problems: Vec<String>,
 }
 
 /// Operations without gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChainView {
+pub struct ArchivedChainView {
     /// The first archived operation.
     pub first: u64,
     /// The last archived operation.
@@ -40,10 +40,10 @@ pub struct ChainView {
 }
 
 /// Describes the archive of a cluster. Fails only if the store does.
-pub async fn view(store: &Store, cluster: u64) -> Result<ClusterView, Error> {
-    let survey = Survey::of(store, cluster).await?;
+pub async fn view(store: &ArchiveStore, cluster: u64) -> Result<ArchivedClusterView, ArchiveError> {
+    let survey = ArchiveScan::of(store, cluster).await?;
     let snapshots = &survey.contents.snapshots;
-    let chains = survey.chains().into_iter().map(|chain| ChainView {
+    let chains = survey.chains().into_iter().map(|chain| ArchivedChainView {
         first: chain.first,
         last: chain.last,
         restorable_from: chain.restorable_from(snapshots),
@@ -52,11 +52,11 @@ pub async fn view(store: &Store, cluster: u64) -> Result<ClusterView, Error> {
         received_to: chain.times.latest,
     });
     let newest = survey.snapshots.values().next_back();
-    Ok(ClusterView {
+    Ok(ArchivedClusterView {
         cluster: format!("{cluster:016x}"),
         parent: newest.and_then(|(_, manifest)| manifest.parent.clone()),
         bytes: survey.contents.bytes,
         chains: chains.collect(),
-        problems: survey.flaws.iter().map(Flaw::describe).collect(),
+        problems: survey.defects.iter().map(ArchiveDefect::describe).collect(),
     })
 }

@@ -13,24 +13,24 @@ pub(crate) const IMPLIED_MAX: FeatureLevel = FeatureLevel::CONSUMERS;
 
 /// The feature level that a cluster had when a certain operation was its last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reached {
-    /// That operation.
+pub struct ReachedFeatureLevel {
+    /// The index of the cluster's last operation.
     pub index: u64,
-    /// That level.
+    /// The feature level at that index.
     pub level: FeatureLevel,
 }
 
 /// The first time that the archiver saw a level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Record {
-    /// That level.
-    pub reached: Reached,
+pub struct FeatureLevelRecord {
+    /// The level, and the operation at which it was seen.
+    pub reached: ReachedFeatureLevel,
     /// In milliseconds since 1970.
     pub time: i64,
 }
 
 /// The highest level in these records, and at least [`IMPLIED_MAX`].
-pub(crate) fn highest<'a>(records: impl Iterator<Item = &'a Record>) -> FeatureLevel {
+pub(crate) fn highest<'a>(records: impl Iterator<Item = &'a FeatureLevelRecord>) -> FeatureLevel {
     records
         .map(|record| record.reached.level)
         .fold(IMPLIED_MAX, Ord::max)

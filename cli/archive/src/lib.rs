@@ -22,9 +22,10 @@
 //! decimal digits. A recovered cluster has an ID, and so a prefix, of its own. The manifests of its snapshots record its parent and their last
 //! common operation.
 //!
-//! All objects but tables, sightings, erasures, progress, levels and the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
-//! hashes before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
-//! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
+//! All objects but tables, time records, erasures, progress, levels and the data of snapshots have the same head ([`object`]): a version,
+//! the cluster, the first and the last operation, the hashes before and after them, lengths and checksums. So an object that is corrupt,
+//! truncated or exchanged is noticed, and an object that is missing, because its neighbours do not match. [`segment`] describes the
+//! encoding of operations, [`snapshot`] that of manifests.
 //!
 //! # The log is a list
 //!
@@ -33,7 +34,7 @@
 //! lists the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
 //! written before the gap. Any other snapshot is written after the operations up to it, and only if it has their running hash.
 //!
-//! [`chain::Chain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
+//! [`chain::SegmentChain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
 //!
 //! | event | consequence |
 //! | --- | --- |
@@ -45,23 +46,24 @@
 //! | the clock jumps | the times in objects jump too. Retention ignores a jump ahead |
 //! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes to its prefix |
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
-//! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
+//! | a replicator that may hold the next operation does not respond | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
-//! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`contents::Contents`]) |
+//! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`contents::ArchiveContents`]) |
 //! | objects are lost | the archiver notices it within a minute. It writes their operations again, or else a snapshot after them |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
 //! the archive for an hour looks again before it writes, so that it does not fill a name that was deleted.
 //!
-//! At startup, the archiver creates `create-only` until the store refuses, at most twice. A store that never refuses is not used.
+//! At startup, the archiver creates `create-only` until the store rejects the write, at most twice. A store that never rejects it is not
+//! used.
 //!
 //! # Times
 //!
 //! A segment records when the archiver received each operation, by the archiver's clock. Retention uses these times, and restores use them
 //! for operations without a time of their own.
 
-mod ahead;
 pub mod archiver;
+pub mod backend;
 pub mod chain;
 mod client_source;
 mod cloud;
@@ -77,23 +79,23 @@ pub mod level;
 mod location;
 pub mod names;
 pub mod object;
-pub mod objects;
 pub mod operations;
+mod read_ahead;
 pub mod restore;
 pub mod retention;
+mod scan;
 pub mod segment;
 pub mod snapshot;
 pub mod source;
 pub mod store;
-mod survey;
 #[cfg(test)]
 mod tests;
 pub mod verify;
 
-pub use archiver::{Archiver, Event, Settings};
-pub use client_source::{ClusterSource, Finder, Replicators};
+pub use archiver::{ArchiverConfig, ArchiverEvent, ClusterArchiver};
+pub use client_source::{ClusterSource, ReplicatorFinder, SourceReplicators};
 pub use cloud::{BucketOptions, open_bucket};
-pub use directory::{IfMissing, open_directory};
-pub use error::Error;
-pub use location::{BucketLocation, Location, Provider};
-pub use store::Store;
+pub use directory::{MissingDirectoryPolicy, open_directory};
+pub use error::ArchiveError;
+pub use location::{ArchiveLocation, BucketLocation, CloudProvider};
+pub use store::ArchiveStore;

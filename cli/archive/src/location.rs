@@ -2,11 +2,11 @@
 
 use std::{fmt, path::PathBuf};
 
-use crate::error::Error;
+use crate::error::ArchiveError;
 
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Location {
+pub enum ArchiveLocation {
     /// A local directory.
     Directory(PathBuf),
     /// A bucket of an object store, or a prefix in it.
@@ -15,7 +15,7 @@ pub enum Location {
 
 /// The protocol of an object store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Provider {
+pub enum CloudProvider {
     /// S3, of AWS or of others.
     S3,
     /// Google Cloud Storage.
@@ -24,7 +24,7 @@ pub enum Provider {
     Azure,
 }
 
-impl Provider {
+impl CloudProvider {
     fn scheme(self) -> &'static str {
         match self {
             Self::S3 => "s3://",
@@ -38,7 +38,7 @@ impl Provider {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketLocation {
     /// The protocol of the store.
-    pub provider: Provider,
+    pub provider: CloudProvider,
     /// Name of the bucket.
     pub bucket: String,
     /// Without slashes at its ends; empty for the whole bucket.
@@ -58,20 +58,20 @@ impl fmt::Display for BucketLocation {
     }
 }
 
-impl Location {
+impl ArchiveLocation {
     /// Parses a URL.
-    pub fn parse(url: &str) -> Result<Self, Error> {
+    pub fn parse(url: &str) -> Result<Self, ArchiveError> {
         if let Some(path) = url.strip_prefix("file://")
             && path.starts_with('/')
         {
             return Ok(Self::Directory(path.into()));
         }
-        for provider in [Provider::S3, Provider::Google, Provider::Azure] {
+        for provider in [CloudProvider::S3, CloudProvider::Google, CloudProvider::Azure] {
             if let Some(rest) = url.strip_prefix(provider.scheme()) {
                 return parse_bucket(provider, rest);
             }
         }
-        Err(Error::lasting(
+        Err(ArchiveError::permanent(
             "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:/// and the absolute path of a directory, such \
              as file:///var/backups/raftlog",
         ))
@@ -79,23 +79,23 @@ impl Location {
 }
 
 /// Accepts what the provider accepts as the name of a bucket, and prefixes that need no encoding.
-fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, Error> {
+fn parse_bucket(provider: CloudProvider, rest: &str) -> Result<ArchiveLocation, ArchiveError> {
     let (variables, noun, length_max, signs, their_names) = match provider {
-        Provider::S3 => (
+        CloudProvider::S3 => (
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             "bucket",
             63,
             "-.",
             ", digits, hyphens and dots",
         ),
-        Provider::Google => (
+        CloudProvider::Google => (
             "GOOGLE_APPLICATION_CREDENTIALS",
             "bucket",
             222,
             "-._",
             ", digits, hyphens, underscores and dots",
         ),
-        Provider::Azure => (
+        CloudProvider::Azure => (
             "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
             "container",
             63,
@@ -104,7 +104,7 @@ fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, Error> {
         ),
     };
     if rest.contains(['@', '?']) {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "the URL must not contain credentials or a query: set {variables}"
         )));
     }
@@ -112,7 +112,7 @@ fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, Error> {
     let in_bucket =
         |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || signs.contains(letter);
     if !(3..=length_max).contains(&bucket.len()) || !bucket.chars().all(in_bucket) {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "{bucket:?} is not the name of a {noun}: it has 3 to {length_max} lowercase letters{their_names}"
         )));
     }
@@ -120,11 +120,11 @@ fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, Error> {
     let in_prefix = |byte: u8| byte.is_ascii_alphanumeric() || b"-._=/".contains(&byte);
     let is_part = |part: &str| !part.is_empty() && part != "." && part != "..";
     if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_part)) {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "the prefix {prefix:?} may only have letters, digits and - . _ = between single slashes"
         )));
     }
-    Ok(Location::Bucket(BucketLocation {
+    Ok(ArchiveLocation::Bucket(BucketLocation {
         provider,
         bucket: bucket.to_owned(),
         prefix: prefix.to_owned(),
@@ -154,10 +154,10 @@ mod tests {
             ("s3://backups/a/../b", None),
             ("s3://backups/a b", None),
         ] {
-            let found = Location::parse(url).ok();
+            let found = ArchiveLocation::parse(url).ok();
             let found = found.as_ref().map(|found| match found {
-                Location::Directory(path) => ("", path.to_str().unwrap()),
-                Location::Bucket(found) => (&found.bucket[..], &found.prefix[..]),
+                ArchiveLocation::Directory(path) => ("", path.to_str().unwrap()),
+                ArchiveLocation::Bucket(found) => (&found.bucket[..], &found.prefix[..]),
             });
             assert_eq!(found, expected, "{url}");
         }

@@ -3,18 +3,19 @@
 use raftlog_raft::feature::FeatureLevel;
 
 use crate::{
-    delivery::{Executor, Progress},
-    level::{Reached, Record},
-    object::Format,
+    delivery::{DeliveryExecutorKind, ExecutorProgressRecord},
+    level::{FeatureLevelRecord, ReachedFeatureLevel},
+    object::ArchiveObjectFormat,
 };
 
 /// The object that shows whether the store refuses to overwrite.
-pub const CHECK: &str = "create-only";
+pub const CREATE_ONLY_CHECK: &str = "create-only";
 const LOG: &str = "log";
-/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their sightings, erasures, progress and levels sort before it.
-const LEVEL_3: &str = "level3";
+/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their time records, erasures, progress and
+/// levels sort before it.
+const ATTRIBUTES_PREFIX: &str = "level3";
 const CONSUMERS: &str = "consumers";
-const SIGHTINGS: &str = "consumer-times";
+const TIME_RECORDS: &str = "consumer-times";
 const ERASURES: &str = "erasures";
 const APPLIED: &str = "-applied";
 const EXECUTOR: &str = "executor";
@@ -25,9 +26,9 @@ const MANIFEST: &str = "manifest";
 
 /// The object that a name belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Named {
+pub enum ParsedObjectName {
     /// A segment or a gap.
-    Log(LogName),
+    Log(LogObjectName),
     /// The manifest of a snapshot.
     Manifest(SnapshotName),
     /// The data of a snapshot.
@@ -35,22 +36,22 @@ pub enum Named {
     /// See [`retain_all`].
     RetainAll,
     /// The part with this number of a table of consumers.
-    Table(TableName, usize),
-    /// See [`Sighting`].
-    Sighting(TableName, Sighting),
+    Table(ConsumerTableName, usize),
+    /// See [`TableTimeRecord`].
+    TimeRecord(ConsumerTableName, TableTimeRecord),
     /// See [`progress`].
-    Progress(Progress),
+    Progress(ExecutorProgressRecord),
     /// See [`level()`].
-    Level(Record),
-    /// See [`RuleName`].
-    Rule(RuleName),
+    Level(FeatureLevelRecord),
+    /// See [`ErasureRuleName`].
+    Rule(ErasureRuleName),
     /// See [`applied`].
     Applied(u64),
 }
 
 /// The name of the rule of an [erasure](crate::erasures).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RuleName {
+pub struct ErasureRuleName {
     /// The index of the `$erase` operation.
     pub index: u64,
     /// When the rule was stored, in milliseconds since 1970.
@@ -59,7 +60,7 @@ pub struct RuleName {
     pub crc: u32,
 }
 
-impl RuleName {
+impl ErasureRuleName {
     /// The whole name.
     pub fn path(self, cluster: u64) -> String {
         let Self { index, time, crc } = self;
@@ -78,7 +79,7 @@ impl RuleName {
 
 /// The name of a table of consumers. Later tables have higher names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TableName {
+pub struct ConsumerTableName {
     /// The last operation that was committed with it.
     pub index: u64,
     /// Its revision in the cluster.
@@ -87,7 +88,7 @@ pub struct TableName {
     pub crc: u32,
 }
 
-impl TableName {
+impl ConsumerTableName {
     /// The whole name of a part.
     pub fn path(self, cluster: u64, part: usize) -> String {
         format!("{cluster:016x}/{CONSUMERS}/{}-{part:02}", self.fields())
@@ -107,37 +108,37 @@ impl TableName {
     }
 }
 
-/// The two moments between which a cluster got a table. Consumers change without operations, so the index of a table does not tell that.
-/// A sighting is only a name, which version 0.3.0 neither writes nor reads.
+/// The two moments between which a cluster got a table. Consumers change without operations, so the index of a table does not tell that. A
+/// time record is only a name, which version 0.3.0 neither writes nor reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sighting {
+pub struct TableTimeRecord {
     /// When the archiver received the table, in milliseconds since 1970.
     pub time: i64,
     /// The last moment at which it saw an earlier table.
-    pub previous: Observed,
+    pub previous: ObservedTableRevision,
 }
 
 /// A moment at which a cluster still had a revision of its table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Observed {
+pub struct ObservedTableRevision {
     /// That revision.
     pub revision: u64,
     /// The last committed operation.
     pub index: u64,
-    /// When the archiver asked, in milliseconds since 1970; 0 if an earlier run has asked.
+    /// When the archiver requested the table, in milliseconds since 1970; 0 if an earlier run requested it.
     pub time: i64,
 }
 
-impl Sighting {
+impl TableTimeRecord {
     /// The whole name.
-    pub fn path(self, cluster: u64, table: TableName) -> String {
-        let Observed {
+    pub fn path(self, cluster: u64, table: ConsumerTableName) -> String {
+        let ObservedTableRevision {
             revision,
             index,
             time,
         } = self.previous;
         format!(
-            "{cluster:016x}/{SIGHTINGS}/{}-{}-{revision}-{index}-{time}",
+            "{cluster:016x}/{TIME_RECORDS}/{}-{}-{revision}-{index}-{time}",
             table.fields(),
             self.time
         )
@@ -146,7 +147,7 @@ impl Sighting {
     fn parse<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
         Some(Self {
             time: fields.next()?.parse().ok()?,
-            previous: Observed {
+            previous: ObservedTableRevision {
                 revision: fields.next()?.parse().ok()?,
                 index: fields.next()?.parse().ok()?,
                 time: fields.next()?.parse().ok()?,
@@ -157,19 +158,21 @@ impl Sighting {
 
 /// The name of a segment or gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LogName {
+pub struct LogObjectName {
     /// Each format has a prefix of its own.
-    pub format: Format,
+    pub format: ArchiveObjectFormat,
     /// Its first operation.
     pub first: u64,
 }
 
-impl LogName {
+impl LogObjectName {
     /// The whole name.
     pub fn path(self, cluster: u64) -> String {
         match self.format {
-            Format::Plain => log(cluster, self.first),
-            Format::Attributes => format!("{}/{LOG}/{:020}", level_3(cluster), self.first),
+            ArchiveObjectFormat::Plain => log(cluster, self.first),
+            ArchiveObjectFormat::Attributes => {
+                format!("{}/{LOG}/{:020}", attributes_prefix(cluster), self.first)
+            }
         }
     }
 }
@@ -189,8 +192,8 @@ pub fn cluster(cluster: u64) -> String {
 }
 
 /// The prefix of a cluster's log in the format with attributes.
-pub fn level_3(cluster: u64) -> String {
-    format!("{cluster:016x}/{LEVEL_3}")
+pub fn attributes_prefix(cluster: u64) -> String {
+    format!("{cluster:016x}/{ATTRIBUTES_PREFIX}")
 }
 
 /// The object that records that the cluster has run with `--retain-all`.
@@ -209,7 +212,7 @@ pub fn applied(cluster: u64, index: u64) -> String {
 }
 
 /// The object that records the progress of the executor.
-pub fn progress(cluster: u64, progress: Progress) -> String {
+pub fn progress(cluster: u64, progress: ExecutorProgressRecord) -> String {
     let executed = progress.executed;
     let parked = progress.first_parked;
     let kind = progress.executor.kind();
@@ -217,8 +220,8 @@ pub fn progress(cluster: u64, progress: Progress) -> String {
 }
 
 /// The object that records a feature level.
-pub fn level(cluster: u64, Record { reached, time }: Record) -> String {
-    let Reached { index, level } = reached;
+pub fn level(cluster: u64, FeatureLevelRecord { reached, time }: FeatureLevelRecord) -> String {
+    let ReachedFeatureLevel { index, level } = reached;
     format!("{cluster:016x}/{FEATURE_LEVEL}/{index:020}-{level}-{time}")
 }
 
@@ -238,46 +241,52 @@ pub fn data(cluster: u64, SnapshotName { index, crc }: SnapshotName, offset: u64
 }
 
 /// Reads the name of an object. `None` if no object of this cluster's archive has such a name.
-pub fn parse(cluster: u64, name: &str) -> Option<Named> {
+pub fn parse(cluster: u64, name: &str) -> Option<ParsedObjectName> {
     let mut parts = name.split('/').skip(1);
     let log = |format, first: &str| {
-        Some(Named::Log(LogName {
+        Some(ParsedObjectName::Log(LogObjectName {
             format,
             first: first.parse().ok()?,
         }))
     };
     let named = match (parts.next()?, parts.next(), parts.next()) {
-        (LOG, Some(first), None) => log(Format::Plain, first)?,
-        (LEVEL_3, Some(LOG), Some(first)) => log(Format::Attributes, first)?,
-        (RETAIN_ALL, None, None) => Named::RetainAll,
+        (LOG, Some(first), None) => log(ArchiveObjectFormat::Plain, first)?,
+        (ATTRIBUTES_PREFIX, Some(LOG), Some(first)) => log(ArchiveObjectFormat::Attributes, first)?,
+        (RETAIN_ALL, None, None) => ParsedObjectName::RetainAll,
         (CONSUMERS, Some(table), None) => {
             let mut fields = table.split('-');
-            Named::Table(TableName::parse(&mut fields)?, fields.next()?.parse().ok()?)
+            ParsedObjectName::Table(
+                ConsumerTableName::parse(&mut fields)?,
+                fields.next()?.parse().ok()?,
+            )
         }
-        (SIGHTINGS, Some(sighting), None) => {
+        (TIME_RECORDS, Some(sighting), None) => {
             let mut fields = sighting.split('-');
-            Named::Sighting(TableName::parse(&mut fields)?, Sighting::parse(&mut fields)?)
+            ParsedObjectName::TimeRecord(
+                ConsumerTableName::parse(&mut fields)?,
+                TableTimeRecord::parse(&mut fields)?,
+            )
         }
         (ERASURES, Some(rule), None) => match rule.strip_suffix(APPLIED) {
-            Some(index) => Named::Applied(index.parse().ok()?),
-            None => Named::Rule(RuleName::parse(rule)?),
+            Some(index) => ParsedObjectName::Applied(index.parse().ok()?),
+            None => ParsedObjectName::Rule(ErasureRuleName::parse(rule)?),
         },
         (EXECUTOR, Some(record), None) => {
             let mut fields = record.split('-');
-            Named::Progress(Progress {
+            ParsedObjectName::Progress(ExecutorProgressRecord {
                 executed: fields.next()?.parse().ok()?,
                 first_parked: fields.next()?.parse().ok()?,
-                executor: Executor::of(fields.next()?)?,
+                executor: DeliveryExecutorKind::of(fields.next()?)?,
             })
         }
         (FEATURE_LEVEL, Some(record), None) => {
             let mut fields = record.split('-');
-            let reached = Reached {
+            let reached = ReachedFeatureLevel {
                 index: fields.next()?.parse().ok()?,
                 level: FeatureLevel::new(fields.next()?.parse().ok()?)?,
             };
             let time = fields.next()?.parse().ok()?;
-            Named::Level(Record { reached, time })
+            ParsedObjectName::Level(FeatureLevelRecord { reached, time })
         }
         (SNAPSHOTS, Some(snapshot), Some(part)) => {
             let (index, crc) = snapshot.split_once('-')?;
@@ -286,25 +295,25 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
                 crc: u32::from_str_radix(crc, 16).ok()?,
             };
             if part == MANIFEST {
-                Named::Manifest(name)
+                ParsedObjectName::Manifest(name)
             } else {
                 let _: u64 = part.parse().ok()?;
-                Named::Data(name)
+                ParsedObjectName::Data(name)
             }
         }
         _ => return None,
     };
     let is_canonical = match named {
-        Named::Log(log) => name == log.path(cluster),
-        Named::RetainAll => name == retain_all(cluster),
-        Named::Manifest(snapshot) => name == manifest(cluster, snapshot),
-        Named::Table(table, part) => name == table.path(cluster, part),
-        Named::Sighting(table, sighting) => name == sighting.path(cluster, table),
-        Named::Progress(record) => name == progress(cluster, record),
-        Named::Level(record) => name == level(cluster, record),
-        Named::Rule(rule) => name == rule.path(cluster),
-        Named::Applied(index) => name == applied(cluster, index),
-        Named::Data(_) => parts.next().is_none(),
+        ParsedObjectName::Log(log) => name == log.path(cluster),
+        ParsedObjectName::RetainAll => name == retain_all(cluster),
+        ParsedObjectName::Manifest(snapshot) => name == manifest(cluster, snapshot),
+        ParsedObjectName::Table(table, part) => name == table.path(cluster, part),
+        ParsedObjectName::TimeRecord(table, sighting) => name == sighting.path(cluster, table),
+        ParsedObjectName::Progress(record) => name == progress(cluster, record),
+        ParsedObjectName::Level(record) => name == level(cluster, record),
+        ParsedObjectName::Rule(rule) => name == rule.path(cluster),
+        ParsedObjectName::Applied(index) => name == applied(cluster, index),
+        ParsedObjectName::Data(_) => parts.next().is_none(),
     };
     is_canonical.then_some(named)
 }
@@ -322,23 +331,24 @@ mod tests {
     #[test]
     fn names_are_read_as_they_were_written() {
         let snapshot = SnapshotName { index: 7, crc: 0xab };
-        let [plain, other] = [Format::Plain, Format::Attributes].map(|format| LogName { format, first: 12 });
+        let [plain, other] = [ArchiveObjectFormat::Plain, ArchiveObjectFormat::Attributes]
+            .map(|format| LogObjectName { format, first: 12 });
         for (name, named) in [
-            (log(5, 12), Some(Named::Log(plain))),
-            (other.path(5), Some(Named::Log(other))),
+            (log(5, 12), Some(ParsedObjectName::Log(plain))),
+            (other.path(5), Some(ParsedObjectName::Log(other))),
             (other.path(5) + "/x", None),
-            (retain_all(5), Some(Named::RetainAll)),
-            (manifest(5, snapshot), Some(Named::Manifest(snapshot))),
-            (data(5, snapshot, 9), Some(Named::Data(snapshot))),
+            (retain_all(5), Some(ParsedObjectName::RetainAll)),
+            (manifest(5, snapshot), Some(ParsedObjectName::Manifest(snapshot))),
+            (data(5, snapshot, 9), Some(ParsedObjectName::Data(snapshot))),
             (log(5, 12) + "/x", None),
             (log(5, 12).replace("00012", "0012"), None),
             (log(6, 12), None),
-            (CHECK.to_owned(), None),
+            (CREATE_ONLY_CHECK.to_owned(), None),
         ] {
             assert_eq!(parse(5, &name), named, "{name}");
         }
         assert_eq!(parse_cluster(&cluster(5)), Some(5));
-        assert_eq!(parse_cluster(CHECK), None);
+        assert_eq!(parse_cluster(CREATE_ONLY_CHECK), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! | bytes | |
 //! | --- | --- |
 //! | 8 | `raftarch` |
-//! | 1 | format version: see [`Format`] and [`Encoding`] |
+//! | 1 | format version: see [`ArchiveObjectFormat`] and [`SegmentEncoding`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
 //! | 2 | zeros |
 //! | 4 | from version 4 on, the length that the object would have without compression; otherwise zeros |
@@ -21,14 +21,14 @@
 //! | bytes | |
 //! | --- | --- |
 //! | 8 + 8 | attributes hash before the first and after the last operation |
-//! | 8 + 8 | own time of the first and of the last operation, in microseconds since 1970; 0 for gaps, and twice that of the last for snapshots |
+//! | 8 + 8 | log time of the first and of the last operation, in microseconds since 1970; 0 for gaps, and twice that of the last for snapshots |
 //! | 4 | CRC-32 of all fields above, without the first CRC-32 of the head |
 //!
 //! Version 3 is a segment of version 2 in which an operation has more than 16 headers. Binaries without feature level 5 cannot decode its
 //! body. The version keeps them from calling the segment corrupt, and from advising its removal.
 //!
 //! Version 4 is a segment with the head of version 2 and a compressed body. Only the archives of clusters at feature level 5 have it.
-//! Version 5 is the same with the head of version 1. Only a compressed body can have stubs, so an erasure turns version 1 into it.
+//! Version 5 is the same with the head of version 1. Only a compressed body can have tombstones, so an erasure turns version 1 into it.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -47,23 +47,23 @@ pub(crate) const OPERATION_OVERHEAD: usize = 64;
 pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
 
 const MAGIC: &[u8; 8] = b"raftarch";
-/// The version of a segment with [`Encoding::ManyHeaders`].
+/// The version of a segment with [`SegmentEncoding::ManyHeaders`].
 const MANY_HEADERS_VERSION: u8 = 3;
-/// The version of a segment with [`Encoding::Compressed`].
+/// The version of a segment with [`SegmentEncoding::Compressed`].
 const COMPRESSED_VERSION: u8 = 4;
-/// The version of such a segment in [`Format::Plain`], which is the latest.
+/// The version of such a segment in [`ArchiveObjectFormat::Plain`], which is the latest.
 const COMPRESSED_PLAIN_VERSION: u8 = 5;
 
-/// The format of an object. Its number is the version in the head of an object with [`Encoding::Basic`].
+/// The format of an object. Its number is the version in the head of an object with [`SegmentEncoding::Basic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Format {
+pub enum ArchiveObjectFormat {
     /// Operations have only data. Binaries without feature level 3 know no other format.
     Plain = 1,
     /// Operations have the attributes of feature level 3.
     Attributes = 2,
 }
 
-impl Format {
+impl ArchiveObjectFormat {
     /// The format of an object of the log that ends there.
     pub fn of(last: ArchivePosition) -> Self {
         if last.attributes_hash == 0 {
@@ -82,10 +82,10 @@ impl Format {
     }
 }
 
-/// The encoding of a body. Only segments have another than the first.
+/// The encoding of a body. Objects other than segments always have the basic encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
-    /// Every binary that knows the [`Format`] reads it.
+pub enum SegmentEncoding {
+    /// Every binary that knows the [`ArchiveObjectFormat`] reads it.
     Basic,
     /// Like the basic encoding, but an operation has more headers than a cluster below feature level 5 can store.
     ManyHeaders,
@@ -98,7 +98,7 @@ pub enum Encoding {
 
 /// The kind of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ArchiveObjectKind {
     /// Consecutive operations.
     Segment,
     /// The operations from the first to the last are missing. A snapshot exists at the last, or after it.
@@ -107,7 +107,7 @@ pub enum Kind {
     Snapshot,
 }
 
-impl Kind {
+impl ArchiveObjectKind {
     fn number(self) -> u8 {
         match self {
             Self::Segment => 1,
@@ -183,14 +183,14 @@ impl From<OperationPosition> for ArchivePosition {
 
 /// The times at which operations were received, in milliseconds since 1970. Clocks jump: later operations may have earlier times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Times {
+pub struct ReceivedTimeRange {
     /// The lowest time in the object.
     pub earliest: i64,
     /// The highest time in the object.
     pub latest: i64,
 }
 
-impl Times {
+impl ReceivedTimeRange {
     /// A single moment.
     pub fn at(time: i64) -> Self {
         Self {
@@ -202,13 +202,13 @@ impl Times {
 
 /// The head of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
+pub struct ArchiveObjectHead {
     /// The format of the object.
-    pub format: Format,
+    pub format: ArchiveObjectFormat,
     /// The encoding of its body.
-    pub encoding: Encoding,
+    pub encoding: SegmentEncoding,
     /// The kind of the object.
-    pub kind: Kind,
+    pub kind: ArchiveObjectKind,
     /// The cluster that the operations belong to.
     pub cluster: u64,
     /// The position before the first operation.
@@ -216,32 +216,32 @@ pub struct Head {
     /// The position after the last operation.
     pub after: ArchivePosition,
     /// When its operations were received.
-    pub times: Times,
-    /// The own times of its first and last operation; 0 if they have none, or are not known.
-    pub own_times: (UnixMicros, UnixMicros),
+    pub times: ReceivedTimeRange,
+    /// The log times of its first and last operation; 0 if they have none, or are not known.
+    pub log_times: (UnixMicros, UnixMicros),
     pub(crate) body_bytes: u64,
     pub(crate) body_crc: u32,
 }
 
-impl Head {
+impl ArchiveObjectHead {
     /// The head of an object with this body.
     pub fn new(
-        kind: Kind,
+        kind: ArchiveObjectKind,
         cluster: u64,
         before: ArchivePosition,
         after: ArchivePosition,
-        times: Times,
+        times: ReceivedTimeRange,
         body: &[u8],
     ) -> Self {
         Self {
-            format: Format::of(after),
-            encoding: Encoding::Basic,
+            format: ArchiveObjectFormat::of(after),
+            encoding: SegmentEncoding::Basic,
             kind,
             cluster,
             before,
             after,
             times,
-            own_times: Default::default(),
+            log_times: Default::default(),
             body_bytes: body.len() as u64,
             body_crc: crc32fast::hash(body),
         }
@@ -260,26 +260,28 @@ impl Head {
     /// The length that the object would have without compression.
     pub(crate) fn uncompressed_bytes(&self) -> u64 {
         match self.encoding {
-            Encoding::Basic | Encoding::ManyHeaders => self.object_bytes(),
-            Encoding::Compressed { uncompressed_bytes } => uncompressed_bytes.into(),
+            SegmentEncoding::Basic | SegmentEncoding::ManyHeaders => self.object_bytes(),
+            SegmentEncoding::Compressed { uncompressed_bytes } => uncompressed_bytes.into(),
         }
     }
 
-    /// The head, followed by `body`: with that of [`Head::new`], the whole object.
+    /// The head, followed by `body`: with that of [`ArchiveObjectHead::new`], the whole object.
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
         out.put_u8(match self.encoding {
-            Encoding::Basic => self.format as u8,
-            Encoding::ManyHeaders => MANY_HEADERS_VERSION,
-            Encoding::Compressed { .. } if self.format == Format::Plain => COMPRESSED_PLAIN_VERSION,
-            Encoding::Compressed { .. } => COMPRESSED_VERSION,
+            SegmentEncoding::Basic => self.format as u8,
+            SegmentEncoding::ManyHeaders => MANY_HEADERS_VERSION,
+            SegmentEncoding::Compressed { .. } if self.format == ArchiveObjectFormat::Plain => {
+                COMPRESSED_PLAIN_VERSION
+            }
+            SegmentEncoding::Compressed { .. } => COMPRESSED_VERSION,
         });
         out.put_u8(self.kind.number());
         out.put_bytes(0, 2);
         out.put_u32_le(match self.encoding {
-            Encoding::Basic | Encoding::ManyHeaders => 0,
-            Encoding::Compressed { uncompressed_bytes } => uncompressed_bytes,
+            SegmentEncoding::Basic | SegmentEncoding::ManyHeaders => 0,
+            SegmentEncoding::Compressed { uncompressed_bytes } => uncompressed_bytes,
         });
         out.put_u64_le(self.cluster);
         out.put_u64_le(self.first());
@@ -291,11 +293,11 @@ impl Head {
         out.put_u64_le(self.body_bytes);
         out.put_u32_le(self.body_crc);
         out.put_u32_le(crc32fast::hash(&out));
-        if self.format == Format::Attributes {
+        if self.format == ArchiveObjectFormat::Attributes {
             out.put_u64_le(self.before.attributes_hash);
             out.put_u64_le(self.after.attributes_hash);
-            out.put_u64_le(self.own_times.0.0);
-            out.put_u64_le(self.own_times.1.0);
+            out.put_u64_le(self.log_times.0.0);
+            out.put_u64_le(self.log_times.1.0);
             out.put_u32_le(second_crc(&out));
         }
         out.put_slice(body);
@@ -303,13 +305,13 @@ impl Head {
     }
 
     /// Reads the head of an object, whose other bytes may be missing.
-    pub fn decode(object: &[u8]) -> Result<Self, DecodeError> {
+    pub fn decode(object: &[u8]) -> Result<Self, ObjectDecodeError> {
         let (fields, crc) = fields_and_crc(object, HEAD_BYTES)?;
         let mut from = fields;
         let mut magic = [0; 8];
         from.copy_to_slice(&mut magic);
         if &magic != MAGIC {
-            return Err(DecodeError::Corrupt(
+            return Err(ObjectDecodeError::Corrupt(
                 "it does not belong to an archive".to_owned(),
             ));
         }
@@ -317,14 +319,14 @@ impl Head {
         let version = from.get_u8();
         let kind = from.get_u8();
         let format = match version {
-            _ if version == Format::Plain as u8 => Format::Plain,
-            _ if version == Format::Attributes as u8 => Format::Attributes,
-            MANY_HEADERS_VERSION | COMPRESSED_VERSION => Format::Attributes,
-            COMPRESSED_PLAIN_VERSION => Format::Plain,
-            _ => return Err(DecodeError::Version(version)),
+            _ if version == ArchiveObjectFormat::Plain as u8 => ArchiveObjectFormat::Plain,
+            _ if version == ArchiveObjectFormat::Attributes as u8 => ArchiveObjectFormat::Attributes,
+            MANY_HEADERS_VERSION | COMPRESSED_VERSION => ArchiveObjectFormat::Attributes,
+            COMPRESSED_PLAIN_VERSION => ArchiveObjectFormat::Plain,
+            _ => return Err(ObjectDecodeError::Version(version)),
         };
         let mut more = [0; 4];
-        if format == Format::Attributes {
+        if format == ArchiveObjectFormat::Attributes {
             let (fields, crc) = fields_and_crc(object, HEAD_BYTES_MAX)?;
             check_crc(second_crc(fields), crc)?;
             let mut from = fields.split_at(HEAD_BYTES).1;
@@ -334,18 +336,20 @@ impl Head {
         from.advance(2);
         let uncompressed_bytes = from.get_u32_le();
         let encoding = match version {
-            MANY_HEADERS_VERSION => Encoding::ManyHeaders,
-            COMPRESSED_VERSION | COMPRESSED_PLAIN_VERSION => Encoding::Compressed { uncompressed_bytes },
-            _ => Encoding::Basic,
+            MANY_HEADERS_VERSION => SegmentEncoding::ManyHeaders,
+            COMPRESSED_VERSION | COMPRESSED_PLAIN_VERSION => {
+                SegmentEncoding::Compressed { uncompressed_bytes }
+            }
+            _ => SegmentEncoding::Basic,
         };
-        let kind =
-            Kind::of(kind).ok_or_else(|| DecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
+        let kind = ArchiveObjectKind::of(kind)
+            .ok_or_else(|| ObjectDecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
         let cluster = from.get_u64_le();
         let first = from.get_u64_le();
         let last = from.get_u64_le();
         let before = from.get_u64_le();
         let after = from.get_u64_le();
-        let times = Times {
+        let times = ReceivedTimeRange {
             earliest: from.get_i64_le(),
             latest: from.get_i64_le(),
         };
@@ -354,12 +358,12 @@ impl Head {
         let before = ArchivePosition {
             index: first
                 .checked_sub(1)
-                .ok_or_else(|| DecodeError::Corrupt("it begins with operation 0".to_owned()))?,
+                .ok_or_else(|| ObjectDecodeError::Corrupt("it begins with operation 0".to_owned()))?,
             running_hash: before,
             attributes_hash: attributes_before,
         };
         if last < first || last == u64::MAX {
-            return Err(DecodeError::Corrupt(format!(
+            return Err(ObjectDecodeError::Corrupt(format!(
                 "it has the operations {first} to {last}"
             )));
         }
@@ -375,25 +379,25 @@ impl Head {
                 attributes_hash: attributes_after,
             },
             times,
-            own_times: (UnixMicros(first_time), UnixMicros(last_time)),
+            log_times: (UnixMicros(first_time), UnixMicros(last_time)),
             body_bytes,
             body_crc,
         })
     }
 
     /// Reads a whole object, and checks its body.
-    pub fn split(object: &Bytes) -> Result<(Self, Bytes), DecodeError> {
+    pub fn split(object: &Bytes) -> Result<(Self, Bytes), ObjectDecodeError> {
         let head = Self::decode(object)?;
         let body = object.slice(head.format.head_bytes()..);
         if body.len() as u64 != head.body_bytes {
-            return Err(DecodeError::Corrupt(format!(
+            return Err(ObjectDecodeError::Corrupt(format!(
                 "its body has {} bytes instead of {}",
                 body.len(),
                 head.body_bytes
             )));
         }
         if crc32fast::hash(&body) != head.body_crc {
-            return Err(DecodeError::Corrupt(
+            return Err(ObjectDecodeError::Corrupt(
                 "the checksum of its body does not match".to_owned(),
             ));
         }
@@ -402,11 +406,11 @@ impl Head {
 }
 
 /// Splits the first `bytes` of an object, which end with a CRC-32.
-fn fields_and_crc(object: &[u8], bytes: usize) -> Result<(&[u8], u32), DecodeError> {
+fn fields_and_crc(object: &[u8], bytes: usize) -> Result<(&[u8], u32), ObjectDecodeError> {
     let split = object.get(..bytes).and_then(<[u8]>::split_last_chunk);
     split
         .map(|(fields, crc)| (fields, u32::from_le_bytes(*crc)))
-        .ok_or_else(|| DecodeError::Corrupt(format!("it is cut short: it has {} bytes", object.len())))
+        .ok_or_else(|| ObjectDecodeError::Corrupt(format!("it is cut short: it has {} bytes", object.len())))
 }
 
 /// Leaves out the first CRC-32: bytes that are followed by their own CRC all have the same CRC.
@@ -416,18 +420,18 @@ fn second_crc(fields: &[u8]) -> u32 {
     crc32fast::hash(&[first, second].concat())
 }
 
-fn check_crc(computed: u32, found: u32) -> Result<(), DecodeError> {
+fn check_crc(computed: u32, found: u32) -> Result<(), ObjectDecodeError> {
     if computed == found {
         return Ok(());
     }
-    Err(DecodeError::Corrupt(
+    Err(ObjectDecodeError::Corrupt(
         "the checksum of its head does not match".to_owned(),
     ))
 }
 
 /// The reason why an object cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
+pub enum ObjectDecodeError {
     /// Its head is intact, and another binary may be able to read it.
     #[error(
         "it has format version {0}, and this binary reads up to version {COMPRESSED_PLAIN_VERSION}: use a newer binary"
@@ -443,8 +447,8 @@ mod tests {
     use super::*;
 
     /// In both formats.
-    fn heads(body: &[u8]) -> [Head; 2] {
-        let times = Times {
+    fn heads(body: &[u8]) -> [ArchiveObjectHead; 2] {
+        let times = ReceivedTimeRange {
             earliest: -5,
             latest: 7,
         };
@@ -454,9 +458,16 @@ mod tests {
                 running_hash,
                 attributes_hash: factor * (running_hash + 20),
             };
-            Head {
-                own_times: (UnixMicros(factor * 40), UnixMicros(factor * 41)),
-                ..Head::new(Kind::Segment, 9, position(3, 11), position(8, 12), times, body)
+            ArchiveObjectHead {
+                log_times: (UnixMicros(factor * 40), UnixMicros(factor * 41)),
+                ..ArchiveObjectHead::new(
+                    ArchiveObjectKind::Segment,
+                    9,
+                    position(3, 11),
+                    position(8, 12),
+                    times,
+                    body,
+                )
             }
         })
     }
@@ -466,8 +477,11 @@ mod tests {
         for (head, head_bytes) in heads(b"body").into_iter().zip([88, 124]) {
             let object = Bytes::from(head.encode(b"body"));
             assert_eq!(object.len(), head_bytes + 4);
-            assert_eq!(Head::split(&object), Ok((head, Bytes::from_static(b"body"))));
-            assert_eq!(Head::decode(&object[..head_bytes]), Ok(head));
+            assert_eq!(
+                ArchiveObjectHead::split(&object),
+                Ok((head, Bytes::from_static(b"body")))
+            );
+            assert_eq!(ArchiveObjectHead::decode(&object[..head_bytes]), Ok(head));
         }
     }
 
@@ -478,11 +492,14 @@ mod tests {
             for at in 0..object.len() {
                 let mut corrupt = object.clone();
                 corrupt[at] ^= 1;
-                assert!(Head::split(&corrupt.into()).is_err(), "byte {at}");
-                assert!(Head::split(&object[..at].to_vec().into()).is_err(), "cut at {at}");
+                assert!(ArchiveObjectHead::split(&corrupt.into()).is_err(), "byte {at}");
+                assert!(
+                    ArchiveObjectHead::split(&object[..at].to_vec().into()).is_err(),
+                    "cut at {at}"
+                );
             }
             let longer = [&object[..], b"x"].concat();
-            assert!(Head::split(&longer.into()).is_err());
+            assert!(ArchiveObjectHead::split(&longer.into()).is_err());
         }
     }
 
@@ -490,9 +507,15 @@ mod tests {
     fn newer_version_is_not_corruption() {
         let mut object = heads(b"")[0].encode(b"");
         object[MAGIC.len()] = 6;
-        assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
+        assert!(matches!(
+            ArchiveObjectHead::decode(&object),
+            Err(ObjectDecodeError::Corrupt(_))
+        ));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
-        assert_eq!(Head::decode(&object), Err(DecodeError::Version(6)));
+        assert_eq!(
+            ArchiveObjectHead::decode(&object),
+            Err(ObjectDecodeError::Version(6))
+        );
     }
 }

@@ -1,17 +1,17 @@
-//! Reads archived operations, and checks them on the way. Erased operations become stubs.
+//! Reads archived operations, and checks them on the way. Erased operations become tombstones.
 
 use std::ops::RangeInclusive;
 
 use futures::{Stream, StreamExt as _, stream};
 
 use crate::{
-    ahead,
-    contents::{Contents, Listed},
-    erasures::Rules,
-    error::Error,
-    object::{ArchivePosition, Head, Kind},
-    segment::{Operation, Segment, has_position},
-    store::Store,
+    contents::{ArchiveContents, ListedLogObject},
+    erasures::ArchiveErasureRules,
+    error::ArchiveError,
+    object::{ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    read_ahead,
+    segment::{ArchiveSegment, ArchivedOperation, has_position},
+    store::ArchiveStore,
 };
 
 /// The next step after an operation could not be read.
@@ -20,52 +20,52 @@ pub(crate) const REMEDY: &str =
 
 /// Reads these objects of the log in order.
 pub(crate) fn segments(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
-    log: &[Listed],
-) -> impl Stream<Item = Result<Segment, Error>> + Unpin {
+    log: &[ListedLogObject],
+) -> impl Stream<Item = Result<ArchiveSegment, ArchiveError>> + Unpin {
     let reads = log.iter().map(move |&listed| {
         let store = store.clone();
         async move { store.read_with_blocks(cluster, listed).await }
     });
-    ahead::read(ahead::OBJECTS, reads)
+    read_ahead::read(read_ahead::CONCURRENT_OBJECTS, reads)
 }
 
-/// Reads the operations of the object that has this operation. There are none in a gap, and before all objects.
-/// They do not obey erasures, so their data must not be passed on.
+/// Reads the operations of the object that has this operation. There are none in a gap, and before all objects. Erasures are not enforced
+/// on them, so their data must not be passed on.
 pub(crate) async fn of_object(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     index: u64,
-) -> Result<Vec<Operation>, Error> {
+) -> Result<Vec<ArchivedOperation>, ArchiveError> {
     let Some(listed) = contents.containing(index) else {
         return Ok(Vec::new());
     };
     let read = store.read_segment(contents.cluster, listed).await;
-    Ok(read.map_err(|error| error.advising(REMEDY))?.1)
+    Ok(read.map_err(|error| error.with_advice(REMEDY))?.1)
 }
 
 /// Passes the `wanted` operations to `take`, a segment at a time, with its head. They must continue `last`, if that is known.
-pub async fn read<E: From<Error>>(
-    store: &Store,
-    contents: &Contents,
+pub async fn read<E: From<ArchiveError>>(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     wanted: RangeInclusive<u64>,
     last: Option<ArchivePosition>,
-    take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
+    take: &mut impl FnMut(&ArchiveObjectHead, Vec<ArchivedOperation>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut take = |segment: Segment| take(&segment.head, segment.operations);
-    let rules = Rules::read(store, contents).await?;
+    let mut take = |segment: ArchiveSegment| take(&segment.head, segment.operations);
+    let rules = ArchiveErasureRules::read(store, contents).await?;
     read_segments(store, contents, &rules, wanted, last, &mut take).await
 }
 
 /// Like [`read`], with the compressed blocks.
-pub(crate) async fn read_segments<E: From<Error>>(
-    store: &Store,
-    contents: &Contents,
-    rules: &Rules,
+pub(crate) async fn read_segments<E: From<ArchiveError>>(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    rules: &ArchiveErasureRules,
     wanted: RangeInclusive<u64>,
     mut last: Option<ArchivePosition>,
-    take: &mut impl FnMut(Segment) -> Result<(), E>,
+    take: &mut impl FnMut(ArchiveSegment) -> Result<(), E>,
 ) -> Result<(), E> {
     let cluster = contents.cluster;
     let mut next = *wanted.start();
@@ -74,19 +74,19 @@ pub(crate) async fn read_segments<E: From<Error>>(
     while next <= *wanted.end() {
         let read = segments.next().await;
         let read = read.map(|(read, listed)| read.map(|segment| (segment, listed.name)));
-        let read = read.transpose().map_err(|error| error.advising(REMEDY))?;
-        let has_next = |head: &Head| (head.first()..=head.after.index).contains(&next);
+        let read = read.transpose().map_err(|error| error.with_advice(REMEDY))?;
+        let has_next = |head: &ArchiveObjectHead| (head.first()..=head.after.index).contains(&next);
         let Some((mut segment, name)) = read.filter(|(segment, _)| has_next(&segment.head)) else {
             let name = contents.name_of_missing(next);
-            return Err(store.missing(cluster, name).advising(REMEDY).into());
+            return Err(store.missing(cluster, name).with_advice(REMEDY).into());
         };
         let head = segment.head;
-        if head.kind == Kind::Gap {
+        if head.kind == ArchiveObjectKind::Gap {
             return Err(in_gap(store, &head).into());
         }
         if last.is_some_and(|last| !has_position(&head, &segment.operations, last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
-            return Err(store.corrupt(&name.path(cluster), why).advising(REMEDY).into());
+            return Err(store.corrupt(&name.path(cluster), why).with_advice(REMEDY).into());
         }
         segment
             .operations
@@ -99,8 +99,8 @@ pub(crate) async fn read_segments<E: From<Error>>(
     Ok(())
 }
 
-fn in_gap(store: &Store, gap: &Head) -> Error {
-    Error::lasting(format!(
+fn in_gap(store: &ArchiveStore, gap: &ArchiveObjectHead) -> ArchiveError {
+    ArchiveError::permanent(format!(
         "{} has a gap from operation {} to {}, because the replicators did not hold them: read on with --first {}",
         store.url(),
         gap.first(),

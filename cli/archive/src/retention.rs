@@ -12,17 +12,17 @@ use std::collections::BTreeSet;
 
 use crate::{
     consumers,
-    contents::Contents,
-    error::Error,
-    names::{self, LogName, Named, SnapshotName},
-    object::Format,
+    contents::ArchiveContents,
+    error::ArchiveError,
+    names::{self, LogObjectName, ParsedObjectName, SnapshotName},
+    object::ArchiveObjectFormat,
     segment::has_position,
-    snapshot::{self, Manifest},
-    store::Store,
+    snapshot::{self, ArchivedSnapshotManifest},
+    store::ArchiveStore,
 };
 
 /// Deletes everything before the newest snapshot that was complete at `time`, in milliseconds since 1970. Returns the number of objects.
-pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error> {
+pub async fn apply(store: &ArchiveStore, cluster: u64, time: i64) -> Result<u64, ArchiveError> {
     let names = store.names(cluster).await?;
     let contents = store.contents_of(cluster, &names).await?;
     let Some(newest) = base(store, &contents, time, u64::MAX).await? else {
@@ -43,7 +43,7 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
         // Without an intact base, the older objects are the only way to the operations after it.
         snapshot::check(store, cluster, base, &manifest, &mut |_| {})
             .await
-            .map_err(|error| error.advising(snapshot::REMEDY))?;
+            .map_err(|error| error.with_advice(snapshot::REMEDY))?;
     }
     for name in records.iter().chain(&deletable) {
         store.delete(name).await?;
@@ -53,11 +53,11 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
 
 /// The newest snapshot before the operation `needed` that existed at `time`, and whose last operation was in the archive then.
 async fn base(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     time: i64,
     needed: u64,
-) -> Result<Option<(SnapshotName, Manifest)>, Error> {
+) -> Result<Option<(SnapshotName, ArchivedSnapshotManifest)>, ArchiveError> {
     let cluster = contents.cluster;
     let mut old = Vec::new();
     let mut unavailable = None;
@@ -89,9 +89,12 @@ async fn base(
 /// `None` for a corrupt or unavailable object, which must not stop retention for ever. The latter is noted, in case there is no other base.
 /// An object of a newer format does stop it, since only a newer binary knows what that needs.
 /// An object is unavailable if it is in cold storage, or if its encryption key is disabled.
-fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<Option<T>, Error> {
+fn intact<T>(
+    read: Result<T, ArchiveError>,
+    unavailable: &mut Option<ArchiveError>,
+) -> Result<Option<T>, ArchiveError> {
     match read {
-        Err(error) if error.is_temporary() || error.is_newer() => Err(error),
+        Err(error) if error.is_temporary() || error.is_newer_format() => Err(error),
         Err(error) if error.is_unavailable() => {
             *unavailable = Some(error);
             Ok(None)
@@ -102,8 +105,8 @@ fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<
 
 /// The names before `base`, in the order in which they are deleted: the plain log, so that it never stands in for operations with
 /// attributes, then the rest of the log, manifests, and the data of snapshots. The plain log has only the data of operations: see
-/// [`Format::Plain`].
-fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -> Vec<String> {
+/// [`ArchiveObjectFormat::Plain`].
+fn deletable(names: &[(String, u64)], contents: &ArchiveContents, base: SnapshotName) -> Vec<String> {
     let first = contents.containing(base.index).map_or(0, |listed| listed.first);
     let complete: BTreeSet<_> = contents.snapshots.iter().copied().collect();
     let later = contents.covering(&(first..=u64::MAX));
@@ -115,22 +118,28 @@ fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -
     let first_other = others
         .rfind(|listed| listed.first <= first)
         .map_or(0, |listed| listed.first);
-    let is_unneeded = |name: LogName| match name.format {
+    let is_unneeded = |name: LogObjectName| match name.format {
         _ if contents.retains_all => false,
-        Format::Plain => name.first <= base.index && !needed.contains(&name),
-        Format::Attributes => name.first < first_other,
+        ArchiveObjectFormat::Plain => name.first <= base.index && !needed.contains(&name),
+        ArchiveObjectFormat::Attributes => name.first < first_other,
     };
-    let kept = beginnings(contents);
+    let kept = snapshots_after_gaps(contents);
     let mut deletable: Vec<_> = names
         .iter()
         .filter_map(|(name, _)| {
             let named = names::parse(contents.cluster, name)?;
             let (order, index) = match named {
-                Named::Log(name) if is_unneeded(name) => (name.format as u8, name.first),
-                Named::Manifest(snapshot) | Named::Data(snapshot) if kept.contains(&snapshot) => return None,
-                Named::Manifest(snapshot) if snapshot.index < base.index => (u8::MAX - 1, snapshot.index),
+                ParsedObjectName::Log(name) if is_unneeded(name) => (name.format as u8, name.first),
+                ParsedObjectName::Manifest(snapshot) | ParsedObjectName::Data(snapshot)
+                    if kept.contains(&snapshot) =>
+                {
+                    return None;
+                }
+                ParsedObjectName::Manifest(snapshot) if snapshot.index < base.index => {
+                    (u8::MAX - 1, snapshot.index)
+                }
                 // Data without a manifest may belong to a snapshot that is being written.
-                Named::Data(snapshot)
+                ParsedObjectName::Data(snapshot)
                     if snapshot.index < base.index
                         && (complete.contains(&snapshot) || snapshot.index + 1 < first) =>
                 {
@@ -146,7 +155,7 @@ fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -
 }
 
 /// For a cluster that retains all operations, the first snapshot after each run of missing operations.
-pub(crate) fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
+pub(crate) fn snapshots_after_gaps(contents: &ArchiveContents) -> BTreeSet<SnapshotName> {
     if !contents.retains_all {
         return BTreeSet::new();
     }
@@ -166,8 +175,8 @@ pub(crate) fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
 }
 
 /// The names of all records of the executor's progress but the newest.
-fn outdated_progress(all: &[(String, u64)], contents: &Contents) -> Vec<String> {
-    let is_outdated = |name: &&String| matches!(names::parse(contents.cluster, name), Some(Named::Progress(record)) if Some(record) != contents.progress);
+fn outdated_progress(all: &[(String, u64)], contents: &ArchiveContents) -> Vec<String> {
+    let is_outdated = |name: &&String| matches!(names::parse(contents.cluster, name), Some(ParsedObjectName::Progress(record)) if Some(record) != contents.progress);
     all.iter()
         .map(|(name, _)| name)
         .filter(is_outdated)
@@ -190,7 +199,7 @@ mod tests {
         // The snapshots at 8 and 26 have no manifest.
         let data = [5, 8, 25, 26, 28, 35].map(|index| named(names::data(CLUSTER, snapshot(index), 0)));
         let all = [&log[..], &manifests, &data].concat();
-        let contents = Contents::unmerged(CLUSTER, &all);
+        let contents = ArchiveContents::unmerged(CLUSTER, &all);
         let found = deletable(&all, &contents, snapshot(28));
         let expected = [
             names::log(CLUSTER, 1),

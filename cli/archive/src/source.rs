@@ -5,26 +5,29 @@ use std::future::Future;
 use bytes::Bytes;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 
-use crate::{consumers::Exported, delivery::Progress, error::Error, level::Reached, object::ArchivePosition};
+use crate::{
+    consumers::ExportedConsumerTable, delivery::ExecutorProgressRecord, error::ArchiveError,
+    level::ReachedFeatureLevel, object::ArchivePosition,
+};
 
 /// A cluster to archive.
-pub trait Source: Sync {
-    /// See [`Operations`].
-    type Operations: Operations;
-    /// See [`Data`].
-    type Data: Data;
+pub trait ArchiveSource: Sync {
+    /// See [`SourceOperationStream`].
+    type Operations: SourceOperationStream;
+    /// See [`SnapshotDataStream`].
+    type Data: SnapshotDataStream;
 
     /// Begins a session: finds the cluster.
-    fn cluster(&self) -> impl Future<Output = Result<Found, Error>> + Send;
+    fn cluster(&self) -> impl Future<Output = Result<SourceClusterInfo, ArchiveError>> + Send;
 
-    /// Whether a replicator of this cluster says that it runs with `--retain-all`. `None` if none answers.
+    /// Whether a replicator of this cluster says that it runs with `--retain-all`. `None` if none responds.
     fn retains_all(&self, cluster: u64) -> impl Future<Output = Option<bool>> + Send;
 
-    /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
-    fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;
+    /// Asks each replicator which operations it has dropped, after [`SourceReadEvent::NoLongerHeld`] instead of the operation `next`.
+    fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = DroppedOperations> + Send;
 
     /// Reads the committed operations of this cluster from this index on.
-    fn operations(&self, cluster: u64, from: u64, until: Until) -> Self::Operations;
+    fn operations(&self, cluster: u64, from: u64, until: SourceReadLimit) -> Self::Operations;
 
     /// The committed table of this cluster's consumers; `None` below their feature level. The consumers may be left out unless the
     /// revision is above `known`.
@@ -32,22 +35,23 @@ pub trait Source: Sync {
         &self,
         cluster: u64,
         known: u64,
-    ) -> impl Future<Output = Result<Option<Exported>, Error>> + Send;
+    ) -> impl Future<Output = Result<Option<ExportedConsumerTable>, ArchiveError>> + Send;
 
     /// The progress of this cluster's executor, if that is `http` or `exec` and a node reports it.
-    fn progress(&self, cluster: u64) -> impl Future<Output = Option<Progress>> + Send;
+    fn progress(&self, cluster: u64) -> impl Future<Output = Option<ExecutorProgressRecord>> + Send;
 
     /// The committed feature level of this cluster, if a node reports it.
-    fn level(&self, cluster: u64) -> impl Future<Output = Option<Reached>> + Send;
+    fn level(&self, cluster: u64) -> impl Future<Output = Option<ReachedFeatureLevel>> + Send;
 
     /// Has a node take a snapshot.
-    fn snapshot(&self) -> impl Future<Output = Result<(Taken, Self::Data), Error>> + Send;
+    fn snapshot(&self)
+    -> impl Future<Output = Result<(SourceSnapshotInfo, Self::Data), ArchiveError>> + Send;
 }
 
 /// The point at which a read of operations ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Until {
-    /// It ends with [`Next::End`] after the operations that are committed when it begins.
+pub enum SourceReadLimit {
+    /// It ends with [`SourceReadEvent::End`] after the operations that are committed when it begins.
     Current,
     /// It waits for new operations until its caller stops reading.
     Stopped,
@@ -55,7 +59,7 @@ pub enum Until {
 
 /// A cluster as one of its replicators knows it, which may lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Found {
+pub struct SourceClusterInfo {
     /// Its ID.
     pub cluster: u64,
     /// The last committed operation.
@@ -65,42 +69,42 @@ pub struct Found {
 }
 
 /// Committed operations in order.
-pub trait Operations: Send {
+pub trait SourceOperationStream: Send {
     /// Waits for more operations. Nothing is lost if the returned future is dropped.
-    fn next(&mut self) -> impl Future<Output = Result<Next, Error>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<SourceReadEvent, ArchiveError>> + Send;
 }
 
 /// The next part of a log.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Next {
+pub enum SourceReadEvent {
     /// Operations without gaps.
     Operations(Vec<LoggedOperation>),
     /// All operations that were committed at the start were read.
     End,
-    /// No replicator that answers holds the next operation.
+    /// No replicator that responds holds the next operation.
     NoLongerHeld,
-    /// The replicators belong to another cluster by now, have lost operations, or are others.
-    OtherHistory,
+    /// The replicators belong to another cluster by now, or have lost operations, or the cluster has new replicators.
+    SourceChanged,
 }
 
 /// The operations that all replicators have dropped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DroppedOperations {
     /// The last of them. Replicators of earlier versions do not name it.
     pub last: Option<ArchivePosition>,
     /// Why a replicator may still hold the next operation.
-    pub doubt: Option<String>,
+    pub may_be_held: Option<String>,
 }
 
 /// The data of a snapshot.
-pub trait Data: Send {
+pub trait SnapshotDataStream: Send {
     /// Waits for more data. `None` at the end.
-    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Error>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, ArchiveError>> + Send;
 }
 
 /// A snapshot that a node has taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct SourceSnapshotInfo {
     /// The last operation in it.
     pub position: ArchivePosition,
     /// Its description.

@@ -5,16 +5,16 @@ use serde::Serialize;
 
 use crate::{
     consumers,
-    contents::Contents,
+    contents::ArchiveContents,
     erasures,
-    error::{Error, unless_temporary},
-    names::{self, LogName, SnapshotName},
-    object::{ArchivePosition, Head},
+    error::{ArchiveError, unless_temporary},
+    names::{self, LogObjectName, SnapshotName},
+    object::{ArchiveObjectHead, ArchivePosition},
     operations::segments,
-    segment::{Operation, position_at},
+    scan::ArchiveScan,
+    segment::{ArchivedOperation, position_at},
     snapshot,
-    store::Store,
-    survey::Survey,
+    store::ArchiveStore,
 };
 
 /// The check begins at most this often, if retention deletes objects during it.
@@ -24,7 +24,7 @@ const TABLES_AT_A_TIME: usize = 4;
 
 /// The result for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Verified {
+pub struct ArchiveVerifyReport {
     /// The ID of the cluster, in 16 hexadecimal digits.
     pub cluster: String,
     /// Number of intact operations.
@@ -43,7 +43,11 @@ pub struct Verified {
 }
 
 /// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
-pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> Result<Verified, Error> {
+pub async fn verify(
+    store: &ArchiveStore,
+    cluster: u64,
+    seen: &mut dyn FnMut(u64),
+) -> Result<ArchiveVerifyReport, ArchiveError> {
     for _ in 0..ATTEMPTS_MAX {
         let contents = store.contents(cluster).await?;
         let verified = verify_contents(store, &contents, seen).await?;
@@ -52,79 +56,79 @@ pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> R
             return Ok(verified);
         }
     }
-    Err(Error::temporary(format!(
+    Err(ArchiveError::temporary(format!(
         "objects in {} are deleted faster than they can be checked: stop the archiver for the check, or raise its --snapshot-every",
         store.url()
     )))
 }
 
 async fn verify_contents(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     seen: &mut dyn FnMut(u64),
-) -> Result<Verified, Error> {
+) -> Result<ArchiveVerifyReport, ArchiveError> {
     let cluster = contents.cluster;
-    let mut walk = Walk::new(store, cluster);
+    let mut walk = ArchiveVerifier::new(store, cluster);
     for name in &contents.snapshots {
         match unless_temporary(check_snapshot(store, cluster, *name, seen).await)? {
             Ok(position) => walk.snapshots.push((*name, position)),
 
-            Err(error) => walk.unread(&error),
+            Err(error) => walk.record_unreadable(&error),
         }
     }
     let tables = stream::iter(&contents.tables).map(|name| consumers::read(store, cluster, *name));
     let mut tables = tables.buffered(TABLES_AT_A_TIME);
     while let Some(read) = tables.next().await {
         if let Err(error) = unless_temporary(read)? {
-            walk.unread(&error);
+            walk.record_unreadable(&error);
         }
     }
     let rules = erasures::read(store, cluster, contents.rules.stored.values().copied()).await;
     if let Err(error) = unless_temporary(rules)? {
-        walk.unread(&error);
+        walk.record_unreadable(&error);
     }
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
     while let Some((read, listed)) = reads.next().await {
         match unless_temporary(read)? {
-            Ok(segment) => walk.object(listed.name, &segment.head, &segment.operations),
-            Err(error) => walk.unread(&error),
+            Ok(segment) => walk.check_object(listed.name, &segment.head, &segment.operations),
+            Err(error) => walk.record_unreadable(&error),
         }
         seen(listed.bytes);
     }
-    walk.finish(&Survey::of(store, cluster).await?);
+    walk.finish(&ArchiveScan::of(store, cluster).await?);
     Ok(walk.verified)
 }
 
 async fn check_snapshot(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
     seen: &mut dyn FnMut(u64),
-) -> Result<ArchivePosition, Error> {
+) -> Result<ArchivePosition, ArchiveError> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
     snapshot::check(store, cluster, name, &manifest, seen).await?;
     Ok(head.after)
 }
 
 /// Compares each object with its predecessor, and with the snapshots.
-struct Walk<'a> {
-    store: &'a Store,
+struct ArchiveVerifier<'a> {
+    store: &'a ArchiveStore,
     cluster: u64,
     /// The snapshots after the last object, which have yet to be compared.
     snapshots: Vec<(SnapshotName, ArchivePosition)>,
     /// The end of the last object, unless it is corrupt.
     last: Option<ArchivePosition>,
-    verified: Verified,
+    verified: ArchiveVerifyReport,
 }
 
-impl<'a> Walk<'a> {
-    fn new(store: &'a Store, cluster: u64) -> Self {
+impl<'a> ArchiveVerifier<'a> {
+    fn new(store: &'a ArchiveStore, cluster: u64) -> Self {
         Self {
             store,
             cluster,
             snapshots: Vec::new(),
             last: None,
-            verified: Verified {
+            verified: ArchiveVerifyReport {
                 cluster: format!("{cluster:016x}"),
                 operations: 0,
                 snapshots: 0,
@@ -136,18 +140,18 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn unread(&mut self, error: &Error) {
-        self.verified.unavailable += u64::from(error.is_unavailable() || error.is_newer());
-        self.problem(error.to_string());
+    fn record_unreadable(&mut self, error: &ArchiveError) {
+        self.verified.unavailable += u64::from(error.is_unavailable() || error.is_newer_format());
+        self.record_problem(error.to_string());
     }
 
-    fn problem(&mut self, problem: String) {
+    fn record_problem(&mut self, problem: String) {
         self.verified.problems.push(problem);
         self.last = None;
     }
 
     /// Checks the archive as a whole.
-    fn finish(&mut self, survey: &Survey) {
+    fn finish(&mut self, survey: &ArchiveScan) {
         let chains = survey.chains();
         let snapshots = &survey.contents.snapshots;
         self.verified.snapshots += self.snapshots.len() as u64;
@@ -157,7 +161,7 @@ impl<'a> Walk<'a> {
         if self.verified.problems.is_empty() {
             self.verified
                 .problems
-                .extend(survey.flaws.iter().map(|flaw| flaw.error.to_string()));
+                .extend(survey.defects.iter().map(|defect| defect.error.to_string()));
         }
         if !self.verified.problems.is_empty() {
             return;
@@ -168,7 +172,7 @@ impl<'a> Walk<'a> {
             let possible = chain.first - 1..starts.next().unwrap_or(u64::MAX);
             // The first snapshot of a new archive may still be on its way.
             if chain.first > 1 && !snapshots.iter().any(|name| possible.contains(&name.index)) {
-                self.problem(format!(
+                self.record_problem(format!(
                     "{}/snapshots in {} has no snapshot for the operations from {} on: a manifest or an earlier segment is missing",
                     names::cluster(self.cluster), self.store.url(), chain.first
                 ));
@@ -176,12 +180,17 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn object(&mut self, name: LogName, head: &Head, operations: &[Operation]) {
-        let Head { before, after, .. } = *head;
+    fn check_object(
+        &mut self,
+        name: LogObjectName,
+        head: &ArchiveObjectHead,
+        operations: &[ArchivedOperation],
+    ) {
+        let ArchiveObjectHead { before, after, .. } = *head;
         if let Some(last) = self.last
             && !last.agrees_with(before)
         {
-            self.problem(self.store.discontinuous(last, head, name).to_string());
+            self.record_problem(self.store.discontinuous(last, head, name).to_string());
         }
         self.last = Some(after);
         self.verified.operations += operations.len() as u64;
@@ -190,7 +199,7 @@ impl<'a> Walk<'a> {
 
     /// Compares the snapshots up to the end of an object with the positions of operations. A snapshot between them belongs to no chain: another archiver
     /// took it while a gap was written.
-    fn compare_snapshots(&mut self, head: &Head, operations: &[Operation]) {
+    fn compare_snapshots(&mut self, head: &ArchiveObjectHead, operations: &[ArchivedOperation]) {
         let count = self
             .snapshots
             .partition_point(|(name, _)| name.index <= head.after.index);

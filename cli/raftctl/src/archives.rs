@@ -3,7 +3,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use raftlog_archive::{BucketOptions, Error, IfMissing, Location, Store, open_bucket, open_directory};
+use raftlog_archive::{
+    ArchiveError, ArchiveLocation, ArchiveStore, BucketOptions, MissingDirectoryPolicy, open_bucket,
+    open_directory,
+};
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
 use crate::failure::Failure;
@@ -43,13 +46,13 @@ impl From<BucketArgs> for BucketOptions {
 }
 
 pub(crate) fn open(
-    location: &Location,
-    if_missing: IfMissing,
+    location: &ArchiveLocation,
+    if_missing: MissingDirectoryPolicy,
     options: &BucketOptions,
-) -> Result<Store, Failure> {
+) -> Result<ArchiveStore, Failure> {
     match location {
-        Location::Directory(path) => Ok(open_directory(path, if_missing)?),
-        Location::Bucket(location) => Ok(open_bucket(
+        ArchiveLocation::Directory(path) => Ok(open_directory(path, if_missing)?),
+        ArchiveLocation::Bucket(location) => Ok(open_bucket(
             location,
             options,
             |name| std::env::var_os(name),
@@ -62,8 +65,8 @@ pub(crate) fn print_warning(warning: &str) {
     print_to_stderr(JournalPriority::Warning, &format!("raftctl: warning: {warning}"));
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
         Self::failed(error)
     }
 }

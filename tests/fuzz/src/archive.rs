@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_archive::names;
-use raftlog_archive::object::{ArchivePosition, Head, Kind, Times};
-use raftlog_archive::segment::{self, Operation};
-use raftlog_archive::snapshot::Metadata;
+use raftlog_archive::object::{ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange};
+use raftlog_archive::segment::{self, ArchivedOperation};
+use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_proto::v1::LoggedOperation;
 
 /// The cluster of names and objects.
@@ -27,44 +27,48 @@ pub(crate) fn decoded(bytes: &Bytes) -> bool {
             attributes_hash,
             ..ArchivePosition::at(1_000)
         };
-        let head = Head::new(
-            Kind::Segment,
+        let head = ArchiveObjectHead::new(
+            ArchiveObjectKind::Segment,
             CLUSTER,
             ArchivePosition::at(0),
             after,
-            Times::at(0),
+            ReceivedTimeRange::at(0),
             bytes,
         );
         object(&head.encode(bytes).into());
     }
     // A compressed body has to fit the positions in its head, so the input's own head is also used without the CRC of its body.
-    if let Ok(head) = Head::decode(bytes) {
+    if let Ok(head) = ArchiveObjectHead::decode(bytes) {
         round_trip(&head, bytes.slice(head.format.head_bytes()..));
     }
-    let metadata = Metadata::decode(bytes).inspect(|metadata| {
-        assert_eq!(Metadata::decode(&metadata.encode()).as_ref(), Some(metadata));
+    let metadata = NodeSnapshotMetadata::decode(bytes).inspect(|metadata| {
+        assert_eq!(
+            NodeSnapshotMetadata::decode(&metadata.encode()).as_ref(),
+            Some(metadata)
+        );
     });
     let name = str::from_utf8(bytes)
         .ok()
         .and_then(|name| names::parse(CLUSTER, name));
     let logged = LoggedOperation::decode(bytes.clone()).ok();
-    let operation = logged.and_then(|logged| Operation::from_logged(logged, 0).ok());
+    let operation = logged.and_then(|logged| ArchivedOperation::from_logged(logged, 0).ok());
     if let Some(operation) = &operation {
-        let again = Operation::from_logged(operation.clone().into(), 0);
+        let again = ArchivedOperation::from_logged(operation.clone().into(), 0);
         assert_eq!(again.ok().as_ref(), Some(operation));
     }
     object(bytes).is_some() || metadata.is_some() || name.is_some() || operation.is_some()
 }
 
 fn object(bytes: &Bytes) -> Option<()> {
-    let (head, body) = Head::split(bytes).ok()?;
+    let (head, body) = ArchiveObjectHead::split(bytes).ok()?;
     round_trip(&head, body)
 }
 
-fn round_trip(head: &Head, body: Bytes) -> Option<()> {
+fn round_trip(head: &ArchiveObjectHead, body: Bytes) -> Option<()> {
     let operations = segment::decode(head, body).ok()?;
     let assert_same = |written: Vec<u8>| {
-        let again = Head::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
+        let again =
+            ArchiveObjectHead::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
         assert_eq!(again.ok().as_ref(), Some(&operations));
     };
     // Only a compressed segment can store stubs.

@@ -10,7 +10,7 @@ use prost::Message as _;
 use raftlog_application::Replica;
 use raftlog_application::entry::{Entry, running_hash};
 use raftlog_archive::object::ArchivePosition;
-use raftlog_archive::snapshot::Metadata;
+use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
     Bounds, Found, Input, InstallSnapshot, LookupId, Node, NodeConfig, Output, PeerReport, Proposal, Query,
     ReplicatorEvent, Request, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
@@ -469,7 +469,7 @@ impl Rig {
         }
         let state_bytes = if chunk.kind & 0x80 == 0 { state.len() } else { 0 };
         let state_bytes = u64::try_from(state_bytes).ok()?;
-        let metadata = Metadata {
+        let metadata = NodeSnapshotMetadata {
             position: ArchivePosition {
                 index: replicated_state.operation_index.0,
                 running_hash: replicated_state.running_hash,

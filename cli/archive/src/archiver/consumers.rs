@@ -5,21 +5,21 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Event, Session};
+use super::{ArchiverEvent, ArchiverSession};
 use crate::{
     consumers, delivery,
-    error::Error,
+    error::ArchiveError,
     level,
-    names::{self, Observed, Sighting},
-    source::Source,
+    names::{self, ObservedTableRevision, TableTimeRecord},
+    source::ArchiveSource,
 };
 
-/// The table is not asked for more often, however short the flush interval is.
+/// Minimum interval between requests for the table, however short the flush interval is.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Time limit for the table of an archiver that is stopped, so that a lost cluster does not delay it.
-const LAST_TABLE_MAX: Duration = Duration::from_secs(2);
+const FINAL_TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<S: Source> Session<'_, S> {
+impl<S: ArchiveSource> ArchiverSession<'_, S> {
     pub(super) async fn archive_consumers_regularly(&self) -> Infallible {
         loop {
             let _ = self.archive_consumers().await;
@@ -28,22 +28,22 @@ impl<S: Source> Session<'_, S> {
     }
 
     pub(super) async fn archive_last_consumers(&self) {
-        let _ = timeout(LAST_TABLE_MAX, self.archive_consumers()).await;
+        let _ = timeout(FINAL_TABLE_TIMEOUT, self.archive_consumers()).await;
     }
 
     /// Archives the table of consumers. A failure does not stop the operations from being archived.
     ///
-    /// A cluster can be archived from its replicators alone. So it is no error that no node answers, unless it is known to have consumers.
-    pub(super) async fn archive_consumers(&self) -> Result<(), Error> {
+    /// A cluster can be archived from its replicators alone. So it is no error that no node responds, unless it is known to have consumers.
+    pub(super) async fn archive_consumers(&self) -> Result<(), ArchiveError> {
         let (archived, progress, level) = tokio::join!(
             self.archive_table(),
             self.archive_progress(),
             self.archive_level()
         );
         let archived = progress.and(level).and(archived);
-        // Only changes are reported, so that a lasting failure does not fill the output.
+        // Only changes are reported, so that a permanent failure does not fill the output.
         if self.table_fails.replace(archived.is_err()) != archived.is_err() {
-            (self.report)(Event::ConsumersProblem(archived.clone().err()));
+            (self.report)(ArchiverEvent::ConsumersProblem(archived.clone().err()));
         }
         match archived {
             Err(error) if error.is_unavailable() && self.table.get().revision == 0 => Ok(()),
@@ -51,7 +51,7 @@ impl<S: Source> Session<'_, S> {
         }
     }
 
-    async fn archive_table(&self) -> Result<(), Error> {
+    async fn archive_table(&self) -> Result<(), ArchiveError> {
         // Consumers need a feature level at which operations have attributes.
         if self.attributes_from.get() == 0 {
             return Ok(());
@@ -63,13 +63,13 @@ impl<S: Source> Session<'_, S> {
         let Some(table) = table.filter(|table| table.revision >= previous.revision) else {
             return Ok(());
         };
-        let observed = Observed {
+        let observed = ObservedTableRevision {
             revision: table.revision,
             index: table.index,
             time: asked,
         };
         if table.revision > previous.revision {
-            let sighting = Sighting {
+            let sighting = TableTimeRecord {
                 time: (self.wall)(),
                 previous,
             };
@@ -81,8 +81,9 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Archives the progress of the executor. While no node reports it, the previous record stays, which is safe.
-    async fn archive_progress(&self) -> Result<(), Error> {
-        let is_new = |now: &delivery::Progress| now.executed > 0 && Some(*now) != self.progress.get();
+    async fn archive_progress(&self) -> Result<(), ArchiveError> {
+        let is_new =
+            |now: &delivery::ExecutorProgressRecord| now.executed > 0 && Some(*now) != self.progress.get();
         if let Some(now) = self.source.progress(self.cluster).await.filter(is_new) {
             self.store
                 .create(&names::progress(self.cluster, now), delivery::TEXT.into())
@@ -93,7 +94,7 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
-    async fn archive_level(&self) -> Result<(), Error> {
+    async fn archive_level(&self) -> Result<(), ArchiveError> {
         let reached = self.source.level(self.cluster).await;
         if let Some(reached) = reached {
             self.seen_level.update(|seen| seen.max(reached.level));
@@ -102,7 +103,7 @@ impl<S: Source> Session<'_, S> {
         if let Some(reached) = reached.filter(|reached| reached.level > self.level.get() && reached.index > 0)
         {
             let time = (self.wall)();
-            let record = level::Record { reached, time };
+            let record = level::FeatureLevelRecord { reached, time };
             self.store
                 .create(&names::level(self.cluster, record), level::TEXT.into())
                 .await?;

@@ -6,31 +6,31 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::Erasure;
 use tokio::time::sleep;
 
-use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
+use super::{ArchiverEvent, ArchiverSession, Backoff, LogCopier, RETRY_DELAYS};
 use crate::{
-    contents::Contents,
-    erasures::{self, Erasures, apply},
-    error::Error,
-    source::Source,
+    contents::ArchiveContents,
+    erasures::{self, ErasuresByIndex, apply},
+    error::ArchiveError,
+    source::ArchiveSource,
 };
 
-/// Each attempt may read the whole archive.
+/// The backoff is long, because each attempt may read the whole archive.
 const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, Duration::from_hours(1));
 /// For the same reason, rules are applied at most this often within `erase_after`: daily by default.
 const PASSES_MAX: u32 = 7;
-/// The shortest time between two looks at the rules.
+/// Minimum interval between two checks of the rules.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
-impl<S: Source> Session<'_, S> {
-    pub(super) async fn store_rule(&self, index: u64, erasure: &Erasure) -> Result<(), Error> {
+impl<S: ArchiveSource> ArchiverSession<'_, S> {
+    pub(super) async fn store_rule(&self, index: u64, erasure: &Erasure) -> Result<(), ArchiveError> {
         erasures::write(self.store, self.cluster, index, erasure, (self.wall)()).await?;
-        (self.report)(Event::ErasureStored(index));
+        (self.report)(ArchiverEvent::ErasureStored(index));
         self.rule_stored.notify_one();
         Ok(())
     }
 
     /// Stores the rules that an archiver of an earlier version has missed.
-    pub(super) async fn store_missed_rules(&self, contents: &Contents) -> Result<(), Error> {
+    pub(super) async fn store_missed_rules(&self, contents: &ArchiveContents) -> Result<(), ArchiveError> {
         if !contents.retains_all
             || self
                 .source
@@ -47,19 +47,19 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Warns of a bucket in which no erasure could finish. That is no failure, because the cluster may never erase.
-    async fn check_bucket(&self, contents: &Contents) {
+    async fn check_bucket(&self, contents: &ArchiveContents) {
         if self.store.is_bucket()
             && (contents.retains_all || self.source.retains_all(self.cluster).await == Some(true))
             && let Err(error) = apply::check_store(self.store).await
         {
-            (self.report)(Event::CannotErase(error));
+            (self.report)(ArchiverEvent::CannotErase(error));
         }
     }
 
     /// `contents` are those at the start of the session.
-    pub(super) async fn erase_regularly(&self, contents: &Contents) -> Infallible {
+    pub(super) async fn erase_regularly(&self, contents: &ArchiveContents) -> Infallible {
         self.check_bucket(contents).await;
-        self.until_done(async || self.store_missed_rules(contents).await)
+        self.retry_until_done(async || self.store_missed_rules(contents).await)
             .await;
         if contents.rules.pending().next().is_none() {
             self.rule_stored.notified().await;
@@ -70,7 +70,7 @@ impl<S: Source> Session<'_, S> {
         };
         loop {
             match self
-                .until_done(async || self.apply_due_rules(&snapshot).await)
+                .retry_until_done(async || self.apply_due_rules(&snapshot).await)
                 .await
             {
                 Some(pause) => sleep(pause.max(PAUSE_MIN)).await,
@@ -81,9 +81,9 @@ impl<S: Source> Session<'_, S> {
 
     pub(super) async fn erase_once(
         &self,
-        contents: &Contents,
-        copying: &mut Copying<'_, S>,
-    ) -> Result<(), Error> {
+        contents: &ArchiveContents,
+        copying: &mut LogCopier<'_, S>,
+    ) -> Result<(), ArchiveError> {
         self.check_bucket(contents).await;
         if contents.retains_all {
             let current = self.store.contents(self.cluster).await?;
@@ -97,19 +97,19 @@ impl<S: Source> Session<'_, S> {
             .map(drop)
     }
 
-    async fn until_done<T>(&self, attempt: impl AsyncFn() -> Result<T, Error>) -> T {
+    async fn retry_until_done<T>(&self, attempt: impl AsyncFn() -> Result<T, ArchiveError>) -> T {
         let mut backoff = RETRIES;
         let mut has_failed = false;
         let result = loop {
             match attempt().await {
                 Ok(result) => break result,
-                Err(error) => (self.report)(Event::ErasureProblem(Some(error))),
+                Err(error) => (self.report)(ArchiverEvent::ErasureProblem(Some(error))),
             }
             has_failed = true;
             sleep(backoff.fail()).await;
         };
         if has_failed {
-            (self.report)(Event::ErasureProblem(None));
+            (self.report)(ArchiverEvent::ErasureProblem(None));
         }
         result
     }
@@ -117,8 +117,8 @@ impl<S: Source> Session<'_, S> {
     /// Returns the time until the next call; `None` if no rule is pending.
     async fn apply_due_rules(
         &self,
-        snapshot: impl AsyncFnOnce() -> Result<(), Error>,
-    ) -> Result<Option<Duration>, Error> {
+        snapshot: impl AsyncFnOnce() -> Result<(), ArchiveError>,
+    ) -> Result<Option<Duration>, ArchiveError> {
         let rules = self.store.rule_names(self.cluster).await?;
         let limit = self.time_before(self.settings.erase_after);
         // Operations before a rule that the log has not reached may still wait in memory, with their data.
@@ -143,7 +143,7 @@ impl<S: Source> Session<'_, S> {
         self.store.remove_incomplete(self.cluster).await?;
         for &index in due.keys() {
             erasures::note_applied(self.store, self.cluster, index).await?;
-            (self.report)(Event::ErasureApplied(index));
+            (self.report)(ArchiverEvent::ErasureApplied(index));
         }
         Ok(Some(self.settings.erase_after / PASSES_MAX))
     }
@@ -151,12 +151,12 @@ impl<S: Source> Session<'_, S> {
     /// Deletes the snapshots that may have erased data, once there is a newer one without.
     async fn renew_snapshots(
         &self,
-        due: &Erasures,
-        snapshot: impl AsyncFnOnce() -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        due: &ErasuresByIndex,
+        snapshot: impl AsyncFnOnce() -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
         let examine = async || {
             let _no_upload = self.uploading.lock().await;
-            apply::Snapshots::examine(self.store, self.cluster, due).await
+            apply::SnapshotErasurePlan::examine(self.store, self.cluster, due).await
         };
         let mut snapshots = examine().await?;
         if !snapshots.is_renewed {
@@ -164,7 +164,7 @@ impl<S: Source> Session<'_, S> {
             snapshots = examine().await?;
         }
         if !snapshots.is_renewed {
-            return Err(Error::temporary(
+            return Err(ArchiveError::temporary(
                 "the node's snapshot may still have erased data: see 'raftctl erase status'",
             ));
         }

@@ -4,27 +4,27 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Backoff, Copying, Event, RETRY_DELAYS, Session, Start};
+use super::{ArchiverEvent, ArchiverSession, ArchiverStartTime, Backoff, LogCopier, RETRY_DELAYS};
 use crate::{
-    contents::Contents,
-    error::Error,
+    contents::ArchiveContents,
+    error::ArchiveError,
     names::{self, SnapshotName},
-    object::{ArchivePosition, Format},
+    object::{ArchiveObjectFormat, ArchivePosition},
     retention,
-    snapshot::{self, Pending, Place},
-    source::Source,
+    snapshot::{self, SnapshotPlacement, UnarchivedSnapshot},
+    source::ArchiveSource,
 };
 
 /// The longest delay before a failed snapshot is tried again.
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(1);
-/// A snapshot is given up if the log before it does not grow for this time.
-const STANDSTILL_MAX: Duration = Duration::from_mins(1);
+/// A snapshot is abandoned if the log before it does not grow for this time.
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// The delay before old objects are deleted after a failure. Each attempt may read a whole snapshot.
 const RETENTION_RETRY_DELAY: Duration = Duration::from_hours(1);
 
-impl<S: Source> Session<'_, S> {
+impl<S: ArchiveSource> ArchiverSession<'_, S> {
     /// Archives snapshots and deletes old objects whenever that is due. `contents` are those at the start of the session.
-    pub(super) async fn maintain_regularly(&self, contents: &Contents) -> Infallible {
+    pub(super) async fn maintain_regularly(&self, contents: &ArchiveContents) -> Infallible {
         if contents.log.is_empty() {
             self.arrived.notified().await;
         }
@@ -38,22 +38,22 @@ impl<S: Source> Session<'_, S> {
                 self.needs_snapshot.send_replace(false);
                 self.snapshot_tried.notify_one();
                 // Old objects are deleted also after a failed snapshot, because the store may be full.
-                let is_tidy = self.tidy().await;
+                let is_tidy = self.apply_retention().await;
                 let Err(error) = taken else { break is_tidy };
-                (self.report)(Event::NoSnapshot(error));
+                (self.report)(ArchiverEvent::NoSnapshot(error));
                 sleep(backoff.fail()).await;
             };
             let taken = Instant::now();
             let rest = || self.settings.snapshot_every.saturating_sub(taken.elapsed());
             while !is_tidy && rest() > RETENTION_RETRY_DELAY && self.pause(RETENTION_RETRY_DELAY).await {
-                is_tidy = self.tidy().await;
+                is_tidy = self.apply_retention().await;
             }
             self.pause(rest()).await;
         }
     }
 
     /// Notes the first operation with attributes, which was just archived. If the level was raised during this session, a snapshot is due.
-    pub(super) fn note_level_3(&self, first: u64) {
+    pub(super) fn note_first_attributes(&self, first: u64) {
         if self.attributes_from.replace(first) == 0 && first > 1 {
             self.needs_snapshot.send_replace(true);
         }
@@ -70,27 +70,27 @@ impl<S: Source> Session<'_, S> {
     /// Fails if the archive remains without any snapshot, because nothing could be restored from it.
     pub(super) async fn maintain_once(
         &self,
-        contents: &Contents,
-        copying: &mut Copying<'_, S>,
-    ) -> Result<(), Error> {
+        contents: &ArchiveContents,
+        copying: &mut LogCopier<'_, S>,
+    ) -> Result<(), ArchiveError> {
         if !self.until_next_snapshot(contents).await.is_zero() {
             return Ok(());
         }
         let taken = self.snapshot_once(copying).await;
-        self.tidy().await;
+        self.apply_retention().await;
         if let Err(error) = taken {
             if contents.snapshots.is_empty() {
-                return Err(Error::temporary(format!(
+                return Err(ArchiveError::temporary(format!(
                     "the operations are archived, but cannot be restored without a first snapshot: {error}"
                 )));
             }
-            (self.report)(Event::NoSnapshot(error));
+            (self.report)(ArchiverEvent::NoSnapshot(error));
         }
         Ok(())
     }
 
     /// Archives a snapshot, and the operations up to it, while nothing else copies them.
-    pub(super) async fn snapshot_once(&self, copying: &mut Copying<'_, S>) -> Result<(), Error> {
+    pub(super) async fn snapshot_once(&self, copying: &mut LogCopier<'_, S>) -> Result<(), ArchiveError> {
         let reach = async |index| {
             if copying.end().index < index {
                 copying.run().await?;
@@ -106,39 +106,43 @@ impl<S: Source> Session<'_, S> {
     /// Archives a snapshot, once `reach` has brought the archived log up to it, and if it belongs to that log.
     pub(super) async fn archive_snapshot(
         &self,
-        reach: impl AsyncFnOnce(u64) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        reach: impl AsyncFnOnce(u64) -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
         let _uploading = self.uploading.lock().await;
         let now = (self.wall)();
-        let pending = Pending::take(self.source, self.cluster).await?;
+        let pending = UnarchivedSnapshot::take(self.source, self.cluster).await?;
         let position = pending.position();
         reach(position.index).await?;
         let contents = self.store.contents(self.cluster).await?;
         self.check_history(&contents, position).await?;
         self.store_missed_rules(&contents).await?;
         self.note_retain_all().await?;
-        pending.archive(self.store, now, Place::InLog).await?;
-        (self.report)(Event::Snapshot(position));
+        pending.archive(self.store, now, SnapshotPlacement::InLog).await?;
+        (self.report)(ArchiverEvent::Snapshot(position));
         Ok(())
     }
 
-    /// Has the operations up to this index written as soon as they are read, and waits for them.
-    pub(super) async fn wait_for_log(&self, index: u64) -> Result<(), Error> {
+    /// Requests that the operations up to this index are written as soon as they are read, and waits for them.
+    pub(super) async fn wait_for_log(&self, index: u64) -> Result<(), ArchiveError> {
         self.awaited.send_replace(index);
         let mut archived = self.archived.subscribe();
         while *archived.borrow_and_update() < index {
-            if timeout(STANDSTILL_MAX, archived.changed()).await.is_err() {
+            if timeout(STALL_TIMEOUT, archived.changed()).await.is_err() {
                 return Err(log_is_behind(index));
             }
         }
         Ok(())
     }
 
-    async fn check_history(&self, contents: &Contents, snapshot: ArchivePosition) -> Result<(), Error> {
+    async fn check_history(
+        &self,
+        contents: &ArchiveContents,
+        snapshot: ArchivePosition,
+    ) -> Result<(), ArchiveError> {
         if snapshot::matches_log(self.store, contents, snapshot).await? {
             return Ok(());
         }
-        Err(Error::lasting(format!(
+        Err(ArchiveError::permanent(format!(
             "a node's snapshot after operation {} has other operations than {}: run 'raftctl verify', and if the whole cluster was set \
              back, archive it to another URL",
             snapshot.index,
@@ -147,12 +151,12 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Deletes old objects, and measures the rest. Returns false if old objects remain.
-    async fn tidy(&self) -> bool {
+    async fn apply_retention(&self) -> bool {
         let mut is_tidy = true;
         if let Some(keep) = self.settings.keep {
             let deleted = self.delete_older_than(keep).await;
             is_tidy = deleted.is_ok();
-            (self.report)(deleted.map_or_else(Event::NotDeleted, Event::Deleted));
+            (self.report)(deleted.map_or_else(ArchiverEvent::NotDeleted, ArchiverEvent::Deleted));
         }
         // An error is ignored here, because a failure of the store shows at the next write.
         if let Ok(contents) = self.store.contents(self.cluster).await {
@@ -162,11 +166,11 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Deletes nothing while it is unknown whether the cluster retains all operations: the archive may be their only copy by then.
-    async fn delete_older_than(&self, keep: Duration) -> Result<u64, Error> {
+    async fn delete_older_than(&self, keep: Duration) -> Result<u64, ArchiveError> {
         if self.note_retain_all().await?.is_none()
             && !self.store.has(&names::retain_all(self.cluster)).await?
         {
-            return Err(Error::temporary(
+            return Err(ArchiveError::temporary(
                 "no replicator answers, so it is unknown whether the cluster runs with --retain-all: see 'raftctl status'",
             ));
         }
@@ -176,15 +180,15 @@ impl<S: Source> Session<'_, S> {
     /// The start of a period that ends now. A wall clock that jumps ahead does not make objects older.
     pub(super) fn time_before(&self, period: Duration) -> i64 {
         let milliseconds = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        let Start { steady, wall } = self.started;
-        let now = wall.saturating_add(milliseconds(steady.elapsed()));
+        let ArchiverStartTime { monotonic, wall } = self.started;
+        let now = wall.saturating_add(milliseconds(monotonic.elapsed()));
         now.min((self.wall)()).saturating_sub(milliseconds(period))
     }
 
     /// The time until the next snapshot. It is due at once if the newest cannot be read, if the log after it is gone, or if the clock was
     /// set back. So is the first snapshot of feature level 3: its manifest tells earlier binaries that the archive continues where they do
     /// not look.
-    async fn until_next_snapshot(&self, contents: &Contents) -> Duration {
+    async fn until_next_snapshot(&self, contents: &ArchiveContents) -> Duration {
         let has_log = |newest: &&SnapshotName| contents.containing(newest.index.saturating_add(1)).is_some();
         let Some(newest) = contents.snapshots.last().filter(has_log) else {
             return Duration::ZERO;
@@ -192,7 +196,7 @@ impl<S: Source> Session<'_, S> {
         let Ok((head, _)) = snapshot::read_manifest(self.store, self.cluster, *newest).await else {
             return Duration::ZERO;
         };
-        if head.format == Format::Plain && self.attributes_from.get() > 0 {
+        if head.format == ArchiveObjectFormat::Plain && self.attributes_from.get() > 0 {
             return Duration::ZERO;
         }
         let age = u64::try_from((self.wall)().saturating_sub(head.times.latest)).unwrap_or(u64::MAX);
@@ -202,8 +206,8 @@ impl<S: Source> Session<'_, S> {
     }
 }
 
-fn log_is_behind(index: u64) -> Error {
-    Error::temporary(format!(
+fn log_is_behind(index: u64) -> ArchiveError {
+    ArchiveError::temporary(format!(
         "the operations up to the snapshot after operation {index} are not archived yet: see 'raftctl status', and check the store"
     ))
 }

@@ -4,13 +4,13 @@
 //! of the archive.
 
 mod consumers;
-mod copying;
 mod erasing;
 mod gap;
+mod log_copier;
 mod maintenance;
 mod repair;
 mod resume;
-mod set_back;
+mod rollback;
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,28 +27,28 @@ use tokio::{
 };
 
 use crate::{
-    chain::{Chain, Mismatch, Object},
-    delivery::Progress,
-    error::Error,
+    backend::CreateObjectOutcome,
+    chain::{ChainMismatchError, EncodedLogObject, SegmentChain},
+    delivery::ExecutorProgressRecord,
+    error::ArchiveError,
     level,
-    names::{self, Observed},
-    object::{ArchivePosition, Head},
-    objects::Created,
-    source::{Found, Source},
-    store::Store,
+    names::{self, ObservedTableRevision},
+    object::{ArchiveObjectHead, ArchivePosition},
+    source::{ArchiveSource, SourceClusterInfo},
+    store::ArchiveStore,
 };
-use copying::Copying;
-use gap::Patience;
+use gap::GapGraceTimer;
+use log_copier::LogCopier;
 
 /// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
 /// Time limit for the last write of an archiver that is stopped. Kubernetes kills it after 30 s.
-const LAST_WRITE_MAX: Duration = Duration::from_secs(20);
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The settings that decide when the archiver writes and deletes objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Settings {
+pub struct ArchiverConfig {
     /// The longest time that an operation waits for its segment.
     pub flush_interval: Duration,
     /// The interval between snapshots.
@@ -64,7 +64,7 @@ pub struct Settings {
 
 /// An event that the archiver reports to its user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
+pub enum ArchiverEvent {
     /// A session began, and continues after this operation of the cluster.
     Begun(u64, ArchivePosition),
     /// Length of all objects of the cluster in the archive.
@@ -79,33 +79,33 @@ pub enum Event {
     /// The archive has a snapshot at this operation.
     Snapshot(ArchivePosition),
     /// There is no new snapshot for this reason. It will be tried again.
-    NoSnapshot(Error),
+    NoSnapshot(ArchiveError),
     /// The table of consumers or the executor's progress is not archived for this reason, and will be tried again; or, with `None`, both are
     /// archived again.
-    ConsumersProblem(Option<Error>),
+    ConsumersProblem(Option<ArchiveError>),
     /// This number of objects was deleted, because no restore within the retention period needs them. It may be 0.
     Deleted(u64),
     /// Old objects were not deleted for this reason. It will be tried again.
-    NotDeleted(Error),
+    NotDeleted(ArchiveError),
     /// A check has found all that a restore of the last archived operation needs.
     Restorable,
     /// The last archived operation cannot be restored, or that cannot be checked, for this reason. The archiver tries to repair it.
-    Unrestorable(Error),
+    Unrestorable(ArchiveError),
     /// The operations from the first to the second had disappeared from the archive, and were archived again.
     Repaired(u64, u64),
-    /// Reads and restores obey the erasure with this index from now on.
+    /// Reads and restores enforce the erasure with this index from now on.
     ErasureStored(u64),
     /// No object has the data of the erasure with this index any more.
     ErasureApplied(u64),
     /// Erased data remain for this reason, and it will be tried again; or, with `None`, that has succeeded.
-    ErasureProblem(Option<Error>),
+    ErasureProblem(Option<ArchiveError>),
     /// The bucket has failed a trial of what an erasure needs, for this reason. There may be no erasure yet.
-    CannotErase(Error),
+    CannotErase(ArchiveError),
     /// Nothing is archived for this reason. It will be tried again.
-    Failing(Error),
+    Failing(ArchiveError),
 }
 
-enum Ended {
+enum ArchiverSessionEnd {
     /// The session was stopped, or has read all requested operations.
     Complete,
     /// The replicators may belong to another cluster by now, or the archive may end elsewhere.
@@ -113,32 +113,32 @@ enum Ended {
 }
 
 /// Copies the log and the snapshots of a cluster to an archive.
-pub struct Archiver<'a, S, W> {
+pub struct ClusterArchiver<'a, S, W> {
     /// The cluster.
     pub source: &'a S,
     /// The archive.
-    pub store: &'a Store,
-    /// When it writes.
-    pub settings: Settings,
+    pub store: &'a ArchiveStore,
+    /// Decides when objects are written and deleted.
+    pub settings: ArchiverConfig,
     /// The wall clock: milliseconds since 1970.
     pub wall: W,
 }
 
 /// The start of the archiver, by both clocks.
 #[derive(Clone, Copy)]
-struct Start {
-    steady: Instant,
+struct ArchiverStartTime {
+    monotonic: Instant,
     wall: i64,
 }
 
 /// The state that the parts of a session share.
-struct Session<'a, S> {
+struct ArchiverSession<'a, S> {
     source: &'a S,
-    store: &'a Store,
-    settings: Settings,
+    store: &'a ArchiveStore,
+    settings: ArchiverConfig,
     wall: &'a dyn Fn() -> i64,
-    started: Start,
-    report: &'a dyn Fn(Event),
+    started: ArchiverStartTime,
+    report: &'a dyn Fn(ArchiverEvent),
     cluster: u64,
     /// The first operation with attributes; 0 while that is not known.
     attributes_from: Cell<u64>,
@@ -147,9 +147,9 @@ struct Session<'a, S> {
     /// Length of all objects of the cluster.
     bytes: Cell<u64>,
     /// The last moment at which the cluster had the newest table of consumers in the archive. Its revision is 0 if there is none.
-    table: Cell<Observed>,
+    table: Cell<ObservedTableRevision>,
     /// The executor's progress that was archived last.
-    progress: Cell<Option<Progress>>,
+    progress: Cell<Option<ExecutorProgressRecord>>,
     /// The highest feature level that needs no further record.
     level: Cell<FeatureLevel>,
     /// Like `level`, but it does not wait for the record. It decides whether segments are compressed.
@@ -170,20 +170,20 @@ struct Session<'a, S> {
     uploading: Mutex<()>,
     /// Notified when the archive gets a rule.
     rule_stored: Notify,
-    patience: &'a Patience,
+    gap_timer: &'a GapGraceTimer,
 }
 
-impl<S> Session<'_, S> {
+impl<S> ArchiverSession<'_, S> {
     fn set_size(&self, bytes: u64) {
         self.bytes.set(bytes);
-        (self.report)(Event::Size(bytes));
+        (self.report)(ArchiverEvent::Size(bytes));
     }
 
     /// Records in the archive that the cluster retains all operations, if it does. Retention and restores need no cluster to know it then.
     /// Returns what the cluster says.
-    async fn note_retain_all(&self) -> Result<Option<bool>, Error>
+    async fn note_retain_all(&self) -> Result<Option<bool>, ArchiveError>
     where
-        S: Source,
+        S: ArchiveSource,
     {
         let name = names::retain_all(self.cluster);
         let retains_all = self.source.retains_all(self.cluster).await;
@@ -195,18 +195,23 @@ impl<S> Session<'_, S> {
     }
 
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
-    async fn append(&self, chain: &mut Chain, Object { name: log, bytes }: Object) -> Result<Head, Error> {
-        let own = Head::decode(&bytes).map_err(|error| Error::lasting(error.to_string()))?;
+    async fn append(
+        &self,
+        chain: &mut SegmentChain,
+        EncodedLogObject { name: log, bytes }: EncodedLogObject,
+    ) -> Result<ArchiveObjectHead, ArchiveError> {
+        let own =
+            ArchiveObjectHead::decode(&bytes).map_err(|error| ArchiveError::permanent(error.to_string()))?;
         let name = log.path(self.cluster);
         let head = match self.store.create(&name, bytes.into()).await? {
-            Created::Now => own,
-            Created::Before => self.store.read_log(self.cluster, log).await?.0,
+            CreateObjectOutcome::Created => own,
+            CreateObjectOutcome::AlreadyExists => self.store.read_log(self.cluster, log).await?.0,
         };
         chain
             .advance(&head, (self.wall)())
             .map_err(|mismatch| match mismatch {
-                Mismatch::Misplaced => self.store.corrupt(&name, &mismatch.to_string()),
-                _ => Error::lasting(format!(
+                ChainMismatchError::Misplaced => self.store.corrupt(&name, &mismatch.to_string()),
+                _ => ArchiveError::permanent(format!(
                     "cannot continue after {name} in {}: {mismatch}",
                     self.store.url()
                 )),
@@ -216,15 +221,15 @@ impl<S> Session<'_, S> {
     }
 }
 
-impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
-    /// Archives until `stop` completes, and then writes the operations that it has read. Only lasting errors end it.
+impl<S: ArchiveSource, W: Fn() -> i64> ClusterArchiver<'_, S, W> {
+    /// Archives until `stop` completes, and then writes the operations that it has read. Only permanent errors end it.
     pub async fn run(
         &self,
         stop: impl Future<Output = ()>,
-        report: &mut dyn FnMut(Event),
-    ) -> Result<(), Error> {
-        let started = Start {
-            steady: Instant::now(),
+        report: &mut dyn FnMut(ArchiverEvent),
+    ) -> Result<(), ArchiveError> {
+        let started = ArchiverStartTime {
+            monotonic: Instant::now(),
             wall: (self.wall)(),
         };
         let report = RefCell::new(report);
@@ -235,18 +240,18 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             checked = self.store.check_create_only() => checked?,
         }
         let mut backoff = RETRIES;
-        let patience = Patience::default();
+        let gap_timer = GapGraceTimer::default();
         loop {
             let begun = Instant::now();
-            let ended = self.session(&mut stop, started, &patience, &report).await;
+            let ended = self.session(&mut stop, started, &gap_timer, &report).await;
             if stop.is_terminated() {
                 return ended.and_then(|_| self.stopped());
             }
             match ended {
-                Ok(Ended::Complete) => return Ok(()),
-                Ok(Ended::Outdated) => {}
+                Ok(ArchiverSessionEnd::Complete) => return Ok(()),
+                Ok(ArchiverSessionEnd::Outdated) => {}
                 Err(error) if (error.is_temporary() || error.is_unavailable()) && !self.settings.once => {
-                    report(Event::Failing(error));
+                    report(ArchiverEvent::Failing(error));
                 }
                 Err(error) => return Err(error),
             }
@@ -262,15 +267,15 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
 
     /// The result of an archiver that was stopped. With `once` that is an error, because a script must not take an interrupted run for a
     /// complete archive.
-    fn stopped(&self) -> Result<(), Error> {
+    fn stopped(&self) -> Result<(), ArchiveError> {
         if self.settings.once {
             return Err(self.incomplete());
         }
         Ok(())
     }
 
-    fn incomplete(&self) -> Error {
-        Error::temporary(format!(
+    fn incomplete(&self) -> ArchiveError {
+        ArchiveError::temporary(format!(
             "stopped before all operations were in {}: start the archiver again",
             self.store.url()
         ))
@@ -279,63 +284,62 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
     async fn session(
         &self,
         stop: &mut (impl Future<Output = ()> + Unpin),
-        started: Start,
-        patience: &Patience,
-        report: &dyn Fn(Event),
-    ) -> Result<Ended, Error> {
+        started: ArchiverStartTime,
+        gap_timer: &GapGraceTimer,
+        report: &dyn Fn(ArchiverEvent),
+    ) -> Result<ArchiverSessionEnd, ArchiveError> {
         let find = async {
-            let Found {
+            let SourceClusterInfo {
                 cluster,
                 committed,
                 attributes_from,
             } = self.source.cluster().await?;
             let contents = self.store.contents(cluster).await?;
             let resume = resume::find(self.store, &contents, attributes_from).await?;
-            set_back::check(self.source, self.store, cluster, committed, resume.after).await?;
-            Ok::<_, Error>((cluster, committed, attributes_from, resume, contents))
+            rollback::check(self.source, self.store, cluster, committed, resume.after).await?;
+            Ok::<_, ArchiveError>((cluster, committed, attributes_from, resume, contents))
         };
         let (cluster, committed, attributes_from, resume, contents) = tokio::select! {
-            () = &mut *stop => return Ok(Ended::Complete),
+            () = &mut *stop => return Ok(ArchiverSessionEnd::Complete),
             found = find => found?,
         };
         let end = resume.after;
-        let session = Session {
-            source: self.source,
-            store: self.store,
-            settings: self.settings,
-            wall: &self.wall,
-            started,
-            report,
-            cluster,
-            attributes_from: Cell::new(attributes_from),
-            rules_searched: Cell::new(0),
-            bytes: Cell::new(0),
-            table: Cell::new(
-                contents
-                    .tables
-                    .last()
-                    .map_or_else(Observed::default, |table| Observed {
+        let session =
+            ArchiverSession {
+                source: self.source,
+                store: self.store,
+                settings: self.settings,
+                wall: &self.wall,
+                started,
+                report,
+                cluster,
+                attributes_from: Cell::new(attributes_from),
+                rules_searched: Cell::new(0),
+                bytes: Cell::new(0),
+                table: Cell::new(contents.tables.last().map_or_else(
+                    ObservedTableRevision::default,
+                    |table| ObservedTableRevision {
                         revision: table.revision,
                         index: table.index,
                         time: 0,
-                    }),
-            ),
-            progress: Cell::new(contents.progress),
-            level: Cell::new(level::highest(contents.levels.iter())),
-            seen_level: Cell::new(level::highest(contents.levels.iter())),
-            table_fails: Cell::new(false),
-            arrived: Notify::new(),
-            archived: watch::Sender::new(end.index),
-            awaited: watch::Sender::new(0),
-            needs_snapshot: watch::Sender::new(false),
-            snapshot_tried: Notify::new(),
-            uploading: Mutex::new(()),
-            rule_stored: Notify::new(),
-            patience,
-        };
-        report(Event::Begun(cluster, end));
+                    },
+                )),
+                progress: Cell::new(contents.progress),
+                level: Cell::new(level::highest(contents.levels.iter())),
+                seen_level: Cell::new(level::highest(contents.levels.iter())),
+                table_fails: Cell::new(false),
+                arrived: Notify::new(),
+                archived: watch::Sender::new(end.index),
+                awaited: watch::Sender::new(0),
+                needs_snapshot: watch::Sender::new(false),
+                snapshot_tried: Notify::new(),
+                uploading: Mutex::new(()),
+                rule_stored: Notify::new(),
+                gap_timer,
+            };
+        report(ArchiverEvent::Begun(cluster, end));
         session.set_size(contents.bytes);
-        let mut copying = Copying::new(&session, resume);
+        let mut copying = LogCopier::new(&session, resume);
         let copy = async {
             // From here on, the regular check of the archive asks again.
             if !contents.retains_all && committed.index > 0 {
@@ -348,7 +352,8 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
                 Ok(())
             };
             let ended = copying.run().await?;
-            if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
+            if self.settings.once && matches!(ended, ArchiverSessionEnd::Complete) && copying.end().index > 0
+            {
                 session.maintain_once(&contents, &mut copying).await?;
                 session.repair_once(&contents, &mut copying).await?;
                 Box::pin(session.erase_once(&contents, &mut copying)).await?;
@@ -365,10 +370,10 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             () = stop => {}
         }
         let (written, ()) = tokio::join!(
-            timeout(LAST_WRITE_MAX, copying.write()),
+            timeout(FINAL_WRITE_TIMEOUT, copying.write()),
             session.archive_last_consumers()
         );
         written.map_err(|_| self.incomplete())??;
-        Ok(Ended::Complete)
+        Ok(ArchiverSessionEnd::Complete)
     }
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{Backoff, Copying, Event, RETRIES, Session};
+use super::{ArchiverEvent, ArchiverSession, Backoff, LogCopier, RETRIES};
 use crate::{
-    chain::{Chain, Mismatch},
-    contents::Contents,
-    error::Error,
-    segment::Operation,
-    source::{Next, Operations as _, Source, Until},
-    survey::{Hole, Survey},
+    chain::{ChainMismatchError, SegmentChain},
+    contents::ArchiveContents,
+    error::ArchiveError,
+    scan::{ArchiveHole, ArchiveScan},
+    segment::ArchivedOperation,
+    source::{ArchiveSource, SourceOperationStream as _, SourceReadEvent, SourceReadLimit},
 };
 
 /// Interval between checks of the objects from the newest snapshot on.
@@ -23,29 +23,29 @@ const INTERVAL: Duration = Duration::from_mins(1);
 const OLDER_INTERVAL: Duration = Duration::from_hours(24);
 /// The delays between requests for a snapshot while the end cannot be restored. Each may copy a large state.
 const SNAPSHOT_DELAYS: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
-/// A hole is given up for now if the cluster sends nothing for this time.
-const STANDSTILL_MAX: Duration = Duration::from_mins(1);
+/// The repair of a hole is abandoned for now if the cluster sends nothing for this time.
+const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The part of the archive that is checked.
-struct Scope {
+struct RepairScope {
     /// Its first object of the log.
     from: u64,
-    /// The latest result, whose heads need not be read again.
-    survey: Survey,
+    /// The latest scan, whose heads need not be read again.
+    scan: ArchiveScan,
 }
 
 /// The result of a check, after all holes were filled that can be.
-enum Verdict {
+enum RepairOutcome {
     Restorable,
     /// Only a new snapshot helps.
-    Unrestorable(Error),
+    Unrestorable(ArchiveError),
     /// The last objects of the log are gone, so the archiver has to continue at an earlier operation.
-    Shortened(Error),
+    Shortened(ArchiveError),
 }
 
-impl<S: Source> Session<'_, S> {
+impl<S: ArchiveSource> ArchiverSession<'_, S> {
     /// Returns once the log has lost its end, so that the next session writes it again. `contents` are those at the start.
-    pub(super) async fn repair_regularly(&self, contents: &Contents) -> Error {
+    pub(super) async fn repair_regularly(&self, contents: &ArchiveContents) -> ArchiveError {
         if contents.log.is_empty() {
             self.snapshot_tried.notified().await;
         }
@@ -55,26 +55,26 @@ impl<S: Source> Session<'_, S> {
         let mut snapshots = SNAPSHOT_DELAYS;
         let mut snapshot_due = Instant::now();
         let mut reported = None;
-        let mut report = |event: Event| {
+        let mut report = |event: ArchiverEvent| {
             if reported.as_ref() != Some(&event) {
                 (self.report)(reported.insert(event).clone());
             }
         };
         loop {
             let pause = match self.repair(&mut scope, &mut report).await {
-                Ok(Verdict::Restorable) => {
-                    report(Event::Restorable);
+                Ok(RepairOutcome::Restorable) => {
+                    report(ArchiverEvent::Restorable);
                     retries = RETRIES;
                     snapshots = SNAPSHOT_DELAYS;
                     snapshot_due = Instant::now();
                     INTERVAL
                 }
-                Ok(Verdict::Shortened(error)) => {
-                    report(Event::Unrestorable(error.clone()));
+                Ok(RepairOutcome::Shortened(error)) => {
+                    report(ArchiverEvent::Unrestorable(error.clone()));
                     return error;
                 }
-                Ok(Verdict::Unrestorable(error)) => {
-                    report(Event::Unrestorable(error));
+                Ok(RepairOutcome::Unrestorable(error)) => {
+                    report(ArchiverEvent::Unrestorable(error));
                     if snapshot_due <= Instant::now() {
                         self.needs_snapshot.send_replace(true);
                         snapshot_due = Instant::now() + snapshots.fail();
@@ -82,7 +82,7 @@ impl<S: Source> Session<'_, S> {
                     retries.fail()
                 }
                 Err(error) => {
-                    report(Event::Unrestorable(error));
+                    report(ArchiverEvent::Unrestorable(error));
                     retries.fail()
                 }
             };
@@ -99,54 +99,58 @@ impl<S: Source> Session<'_, S> {
     /// Fails unless the end can be restored afterwards. `contents` are those at the start.
     pub(super) async fn repair_once(
         &self,
-        contents: &Contents,
-        copying: &mut Copying<'_, S>,
-    ) -> Result<(), Error> {
+        contents: &ArchiveContents,
+        copying: &mut LogCopier<'_, S>,
+    ) -> Result<(), ArchiveError> {
         let mut scope = self.widest_scope(contents).await;
         let mut verdict = self.repair(&mut scope, &mut |_| {}).await?;
-        if let Verdict::Unrestorable(error) = verdict {
-            (self.report)(Event::Unrestorable(error.clone()));
-            self.snapshot_once(copying)
-                .await
-                .map_err(|why| Error::temporary(format!("{error}; there is no new snapshot: {why}")))?;
+        if let RepairOutcome::Unrestorable(error) = verdict {
+            (self.report)(ArchiverEvent::Unrestorable(error.clone()));
+            self.snapshot_once(copying).await.map_err(|why| {
+                ArchiveError::temporary(format!("{error}; there is no new snapshot: {why}"))
+            })?;
             verdict = self.repair(&mut scope, &mut |_| {}).await?;
         }
         match verdict {
-            Verdict::Restorable => Ok(()),
-            Verdict::Unrestorable(error) | Verdict::Shortened(error) => Err(error),
+            RepairOutcome::Restorable => Ok(()),
+            RepairOutcome::Unrestorable(error) | RepairOutcome::Shortened(error) => Err(error),
         }
     }
 
     /// Begins at the newest snapshot, or at the oldest operation that the cluster has if that is older.
-    async fn widest_scope(&self, contents: &Contents) -> Scope {
+    async fn widest_scope(&self, contents: &ArchiveContents) -> RepairScope {
         let dropped = self.source.dropped(self.cluster, 1).await.last;
         let oldest = contents.containing(dropped.map_or(0, |last| last.index));
-        Scope {
+        RepairScope {
             from: oldest.map_or(0, |listed| listed.name.first).min(base(contents)),
-            survey: Survey::default(),
+            scan: ArchiveScan::default(),
         }
     }
 
     /// Checks the archive, and fills its holes. `report` is told if that has to happen before the end can be restored.
-    async fn repair(&self, scope: &mut Scope, report: &mut dyn FnMut(Event)) -> Result<Verdict, Error> {
+    async fn repair(
+        &self,
+        scope: &mut RepairScope,
+        report: &mut dyn FnMut(ArchiverEvent),
+    ) -> Result<RepairOutcome, ArchiveError> {
         let archived = *self.archived.borrow();
-        self.survey(scope).await?;
-        if !scope.survey.contents.retains_all {
+        self.rescan(scope).await?;
+        if !scope.scan.contents.retains_all {
             self.note_retain_all().await?;
         }
-        if scope.survey.ends_before(archived) {
-            return Ok(Verdict::Shortened(Error::temporary(format!(
+        if scope.scan.ends_before(archived) {
+            return Ok(RepairOutcome::Shortened(ArchiveError::temporary(format!(
                 "objects of cluster {:016x} have disappeared from {}, and are archived again as far as the cluster has them: check the \
                  lifecycle rules and the other users of the store",
                 self.cluster,
                 self.store.url()
             ))));
         }
-        let holes = scope.survey.holes();
+        let holes = scope.scan.holes();
         if !holes.is_empty() {
-            let problem = self.problem(&scope.survey);
+            let problem = self.problem(&scope.scan);
             if let Some(error) = &problem {
-                report(Event::Unrestorable(error.clone()));
+                report(ArchiverEvent::Unrestorable(error.clone()));
             }
             // If the cluster has dropped the operations of a hole, it has also dropped those of all earlier holes.
             for hole in holes.iter().rev() {
@@ -156,40 +160,49 @@ impl<S: Source> Session<'_, S> {
                     Ok(false) | Err(_) => break,
                 }
             }
-            self.survey(scope).await?;
+            self.rescan(scope).await?;
         }
-        if let Some(error) = self.problem(&scope.survey) {
+        if let Some(error) = self.problem(&scope.scan) {
             // An object of a newer format is intact, so there is nothing to repair.
-            let newer = scope.survey.flaws.iter().find(|flaw| flaw.error.is_newer());
-            return newer.map_or(Ok(Verdict::Unrestorable(error)), |flaw| Err(flaw.error.clone()));
+            let newer = scope
+                .scan
+                .defects
+                .iter()
+                .find(|defect| defect.error.is_newer_format());
+            return newer.map_or(Ok(RepairOutcome::Unrestorable(error)), |defect| {
+                Err(defect.error.clone())
+            });
         }
-        scope.from = base(&scope.survey.contents);
-        Ok(Verdict::Restorable)
+        scope.from = base(&scope.scan.contents);
+        Ok(RepairOutcome::Restorable)
     }
 
     /// If the newest objects do not suffice for a restore, all are looked at: an older snapshot may serve.
-    async fn survey(&self, scope: &mut Scope) -> Result<(), Error> {
+    async fn rescan(&self, scope: &mut RepairScope) -> Result<(), ArchiveError> {
         let store = self.store;
         let cluster = self.cluster;
-        scope.survey = scope.survey.since(store, cluster, scope.from).await?;
-        if scope.from > 0 && !scope.survey.is_end_restorable() {
+        scope.scan = scope.scan.rescan_from(store, cluster, scope.from).await?;
+        if scope.from > 0 && !scope.scan.is_end_restorable() {
             scope.from = 0;
-            scope.survey = scope.survey.since(store, cluster, 0).await?;
+            scope.scan = scope.scan.rescan_from(store, cluster, 0).await?;
         }
         Ok(())
     }
 
-    /// Why the end cannot be restored, if that is so.
-    fn problem(&self, survey: &Survey) -> Option<Error> {
+    /// The reason why the end of the archive cannot be restored; `None` if it can be.
+    fn problem(&self, survey: &ArchiveScan) -> Option<ArchiveError> {
         if survey.is_end_restorable() {
             return None;
         }
-        let newest = survey.flaws.iter().max_by_key(|flaw| *flaw.operations.end());
+        let newest = survey
+            .defects
+            .iter()
+            .max_by_key(|defect| *defect.operations.end());
         let why = newest.map_or_else(
             || "it has no snapshot for its last operations".to_owned(),
-            |flaw| flaw.error.to_string(),
+            |defect| defect.error.to_string(),
         );
-        Some(Error::temporary(format!(
+        Some(ArchiveError::temporary(format!(
             "the end of cluster {:016x} in {} cannot be restored: {why}; see 'raftctl archive list --from URL'",
             self.cluster,
             self.store.url()
@@ -198,21 +211,23 @@ impl<S: Source> Session<'_, S> {
 
     /// Archives the operations of a hole again. Returns false if the cluster no longer has them, or the object before them lacks its
     /// attributes, whose hash they continue.
-    async fn fill(&self, hole: &Hole) -> Result<bool, Error> {
+    async fn fill(&self, hole: &ArchiveHole) -> Result<bool, ArchiveError> {
         let first = hole.before.index + 1;
         let time = hole.received.unwrap_or_else(self.wall);
-        let mut chain = Chain::new(self.cluster, hole.before, Duration::ZERO, time);
-        let mut operations = self.source.operations(self.cluster, first, Until::Stopped);
+        let mut chain = SegmentChain::new(self.cluster, hole.before, Duration::ZERO, time);
+        let mut operations = self
+            .source
+            .operations(self.cluster, first, SourceReadLimit::Stopped);
         let mut is_held = true;
         while is_held && chain.last().index < hole.last {
-            let next = timeout(STANDSTILL_MAX, operations.next()).await.map_err(|_| {
-                Error::temporary(format!(
+            let next = timeout(STALL_TIMEOUT, operations.next()).await.map_err(|_| {
+                ArchiveError::temporary(format!(
                     "operations {first} to {} are missing in {}, and no replicator sends them: see 'raftctl status'",
                     hole.last,
                     self.store.url()
                 ))
             })?;
-            let Next::Operations(read) = next? else {
+            let SourceReadEvent::Operations(read) = next? else {
                 is_held = false;
                 continue;
             };
@@ -220,12 +235,12 @@ impl<S: Source> Session<'_, S> {
                 if chain.is_full() {
                     self.write_all(&mut chain).await?;
                 }
-                let operation = Operation::from_logged(operation, time)?;
+                let operation = ArchivedOperation::from_logged(operation, time)?;
                 if let Some(erasure) = operation.erasure() {
                     self.store_rule(operation.position.index, &erasure).await?;
                 }
-                match chain.take(operation, Duration::ZERO) {
-                    Err(Mismatch::Attributes { .. }) if chain.last().attributes_hash == 0 => {
+                match chain.push(operation, Duration::ZERO) {
+                    Err(ChainMismatchError::Attributes { .. }) if chain.last().attributes_hash == 0 => {
                         return Ok(false);
                     }
                     taken => taken?,
@@ -235,12 +250,12 @@ impl<S: Source> Session<'_, S> {
         self.write_all(&mut chain).await?;
         let last = chain.end().index;
         if last >= first {
-            (self.report)(Event::Repaired(first, last));
+            (self.report)(ArchiverEvent::Repaired(first, last));
         }
         Ok(is_held)
     }
 
-    async fn write_all(&self, chain: &mut Chain) -> Result<(), Error> {
+    async fn write_all(&self, chain: &mut SegmentChain) -> Result<(), ArchiveError> {
         while let Some(segment) = chain.segment(self.seen_level.get())? {
             self.append(chain, segment).await?;
         }
@@ -249,7 +264,7 @@ impl<S: Source> Session<'_, S> {
 }
 
 /// The name of the object of the log that has the last operation of the newest snapshot; 0 if there is none.
-fn base(contents: &Contents) -> u64 {
+fn base(contents: &ArchiveContents) -> u64 {
     let newest = contents.snapshots.last();
     let listed = newest.and_then(|newest| contents.containing(newest.index));
     listed.map_or(0, |listed| listed.name.first)

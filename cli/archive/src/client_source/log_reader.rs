@@ -17,10 +17,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Finder, Replicators, temporary};
+use super::{ReplicatorFinder, SourceReplicators, temporary};
 use crate::{
-    error::Error,
-    source::{Next, Operations, Until},
+    error::ArchiveError,
+    source::{SourceOperationStream, SourceReadEvent, SourceReadLimit},
 };
 
 /// Number of groups of operations that are read ahead of the archiver.
@@ -32,26 +32,27 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A cluster is busy if it commits this many operations within the time of a pause.
 const BUSY_OPERATIONS: usize = 16;
 /// While nothing arrives, the cluster is checked at this interval: a restored cluster may have a shorter log.
-const QUIET_MAX: Duration = Duration::from_secs(3);
-/// A quiet reader looks for new replicators after this number of checks.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// An idle reader looks for new replicators after this number of checks.
 const CHECKS_UNTIL_SEARCH: u32 = 5;
 
-/// The log that is read.
-pub(super) struct Reading {
-    pub(super) replicators: Replicators,
-    pub(super) finder: Arc<dyn Finder>,
+/// The state of the task that reads a cluster's log.
+pub(super) struct LogReadTask {
+    pub(super) replicators: SourceReplicators,
+    pub(super) finder: Arc<dyn ReplicatorFinder>,
     pub(super) cluster: u64,
 }
 
-impl Reading {
+impl LogReadTask {
     /// Waits until the operation `next` cannot be expected from these replicators: they belong to another cluster, the cluster has lost the
     /// operation before it, or it has new replicators.
-    async fn leave(&self, next: u64) {
+    async fn wait_until_outdated(&self, next: u64) {
         loop {
             for _ in 0..CHECKS_UNTIL_SEARCH {
-                sleep(QUIET_MAX).await;
+                sleep(IDLE_CHECK_INTERVAL).await;
                 if let Ok(found) = self.replicators.any_status().await
-                    && (found.cluster_id != self.cluster || self.is_set_back(found.commit_index, next).await)
+                    && (found.cluster_id != self.cluster
+                        || self.is_rolled_back(found.commit_index, next).await)
                 {
                     return;
                 }
@@ -67,43 +68,50 @@ impl Reading {
 
     /// Whether the cluster has lost the operation before `next`. A replicator whose commit index, `committed`, is below that operation may
     /// only lag, so the leader has to confirm the loss.
-    async fn is_set_back(&self, committed: u64, next: u64) -> bool {
+    async fn is_rolled_back(&self, committed: u64, next: u64) -> bool {
         let last = next.saturating_sub(1);
-        committed < last && matches!(self.watch(last, Until::Current).next().await, Ok(None))
+        committed < last && matches!(self.watch(last, SourceReadLimit::Current).next().await, Ok(None))
     }
 
-    /// Watches the log from this index on, and does not allow stale answers.
-    fn watch(&self, from: u64, until: Until) -> Watch {
+    /// Watches the log from this index on, and does not allow stale reads.
+    fn watch(&self, from: u64, until: SourceReadLimit) -> Watch {
         let selection = Selection::new().from_index(from);
         self.replicators
             .log
-            .watch_selected(selection, until == Until::Current)
+            .watch_selected(selection, until == SourceReadLimit::Current)
     }
 
     /// Sends groups of operations. Returns the reason why there are no more.
-    async fn read(&self, from: u64, until: Until, sender: &mpsc::Sender<Read>) -> Read {
+    async fn read(
+        &self,
+        from: u64,
+        until: SourceReadLimit,
+        sender: &mpsc::Sender<SourceReadResult>,
+    ) -> SourceReadResult {
         let mut watch = self.watch(from, until);
         let mut next = from;
-        let mut pace = Pace::new(Instant::now());
+        let mut pace = CommitRateMeter::new(Instant::now());
         loop {
-            let mut group = Group::default();
+            let mut group = ReadAheadGroup::default();
             let end = tokio::select! {
                 end = group.fill(&mut watch) => end,
-                () = self.leave(next) => return Ok(Next::OtherHistory),
+                () = self.wait_until_outdated(next) => return Ok(SourceReadEvent::SourceChanged),
             };
             let is_busy = pace.is_busy(group.operations.len(), Instant::now());
             next = watch.next_index().unwrap_or(from);
-            let pauses = is_busy && group.is_current && until == Until::Stopped;
+            let pauses = is_busy && group.is_current && until == SourceReadLimit::Stopped;
             if pauses {
                 // The new watch connects only when it is read.
                 watch = self.watch(next, until);
             }
             if let Some(replicator) = &group.replicator {
                 if self.replicators.status(replicator).await?.cluster_id != self.cluster {
-                    return Ok(Next::OtherHistory);
+                    return Ok(SourceReadEvent::SourceChanged);
                 }
                 // This task is aborted together with the receiver.
-                let _ = sender.send(Ok(Next::Operations(group.operations))).await;
+                let _ = sender
+                    .send(Ok(SourceReadEvent::Operations(group.operations)))
+                    .await;
             }
             if let Some(end) = end {
                 return end;
@@ -115,11 +123,11 @@ impl Reading {
     }
 }
 
-type Read = Result<Next, Error>;
+type SourceReadResult = Result<SourceReadEvent, ArchiveError>;
 
 /// The operations of consecutive messages.
 #[derive(Default)]
-struct Group {
+struct ReadAheadGroup {
     operations: Vec<LoggedOperation>,
     /// The sender of the last message.
     replicator: Option<Endpoint>,
@@ -127,16 +135,16 @@ struct Group {
     is_current: bool,
 }
 
-impl Group {
+impl ReadAheadGroup {
     /// Reads until the group is full or current. Returns the end of the watch, if that comes first.
-    async fn fill(&mut self, watch: &mut Watch) -> Option<Read> {
+    async fn fill(&mut self, watch: &mut Watch) -> Option<SourceReadResult> {
         let mut bytes = 0;
         while bytes < GROUP_BYTES && !self.is_current {
             let batch = match watch.next().await {
                 Ok(Some(batch)) => batch,
-                Ok(None) => return Some(Ok(Next::End)),
-                Err(ClientError::NoLongerHeld { .. }) => return Some(Ok(Next::NoLongerHeld)),
-                Err(ClientError::OtherPast(_)) => return Some(Ok(Next::OtherHistory)),
+                Ok(None) => return Some(Ok(SourceReadEvent::End)),
+                Err(ClientError::NoLongerHeld { .. }) => return Some(Ok(SourceReadEvent::NoLongerHeld)),
+                Err(ClientError::OtherPast(_)) => return Some(Ok(SourceReadEvent::SourceChanged)),
                 Err(error) => return Some(Err(temporary(&error))),
             };
             bytes += batch
@@ -156,12 +164,12 @@ impl Group {
 }
 
 /// Counts the operations within the time of a pause.
-struct Pace {
+struct CommitRateMeter {
     since: Instant,
     operations: usize,
 }
 
-impl Pace {
+impl CommitRateMeter {
     fn new(since: Instant) -> Self {
         Self { since, operations: 0 }
     }
@@ -177,13 +185,13 @@ impl Pace {
 
 /// Reads the log in a task of its own, because an interrupted read would have to connect again.
 #[derive(Debug)]
-pub struct LogReader {
-    receiver: mpsc::Receiver<Read>,
+pub struct ClusterLogReader {
+    receiver: mpsc::Receiver<SourceReadResult>,
     task: JoinHandle<()>,
 }
 
-impl LogReader {
-    pub(super) fn start(reading: Reading, from: u64, until: Until) -> Self {
+impl ClusterLogReader {
+    pub(super) fn start(reading: LogReadTask, from: u64, until: SourceReadLimit) -> Self {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let task = tokio::spawn(async move {
             let end = Box::pin(reading.read(from, until, &sender)).await;
@@ -193,16 +201,16 @@ impl LogReader {
     }
 }
 
-impl Drop for LogReader {
+impl Drop for ClusterLogReader {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Operations for LogReader {
-    async fn next(&mut self) -> Read {
+impl SourceOperationStream for ClusterLogReader {
+    async fn next(&mut self) -> SourceReadResult {
         let read = self.receiver.recv().await;
-        read.unwrap_or_else(|| Err(Error::temporary("the log was read to its end")))
+        read.unwrap_or_else(|| Err(ArchiveError::temporary("the log was read to its end")))
     }
 }
 
@@ -213,7 +221,7 @@ mod tests {
     #[test]
     fn only_many_operations_in_a_short_time_cause_a_pause() {
         let start = Instant::now();
-        let mut pace = Pace::new(start);
+        let mut pace = CommitRateMeter::new(start);
         for (milliseconds, arrived, is_busy) in [
             (0, 10, false),
             (300, 10, false),

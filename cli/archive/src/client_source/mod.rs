@@ -1,4 +1,4 @@
-//! A real cluster as a [`Source`], through the public API.
+//! A real cluster as a [`ArchiveSource`], through the public API.
 
 mod log_reader;
 mod replicators;
@@ -20,18 +20,21 @@ use raftlog_raft::feature::FeatureLevel;
 use tonic::{Status, Streaming};
 
 use crate::{
-    consumers::{self, Exported},
-    delivery::{Executor, Progress},
-    error::Error,
-    level::Reached,
+    consumers::{self, ExportedConsumerTable},
+    delivery::{DeliveryExecutorKind, ExecutorProgressRecord},
+    error::ArchiveError,
+    level::ReachedFeatureLevel,
     object::ArchivePosition,
-    source::{Data, Dropped, Found, Source, Taken, Until},
+    source::{
+        ArchiveSource, DroppedOperations, SnapshotDataStream, SourceClusterInfo, SourceReadLimit,
+        SourceSnapshotInfo,
+    },
 };
-use log_reader::{LogReader, Reading};
-pub use replicators::{Finder, Replicators};
+use log_reader::{ClusterLogReader, LogReadTask};
+pub use replicators::{ReplicatorFinder, SourceReplicators};
 
 /// Time limit for each pause of a download.
-const PAUSE_MAX: Duration = Duration::from_mins(1);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Time limit for the status of a replicator or node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before an interrupted download continues.
@@ -43,14 +46,14 @@ const INTERRUPTIONS_MAX: u32 = 20;
 #[derive(Debug)]
 pub struct ClusterSource {
     client: Client,
-    finder: Arc<dyn Finder>,
+    finder: Arc<dyn ReplicatorFinder>,
     /// The replicators that were found last.
-    replicators: Mutex<Replicators>,
+    replicators: Mutex<SourceReplicators>,
 }
 
 impl ClusterSource {
     /// The source keeps these replicators until `finder` finds others.
-    pub fn new(client: Client, replicators: Replicators, finder: Arc<dyn Finder>) -> Self {
+    pub fn new(client: Client, replicators: SourceReplicators, finder: Arc<dyn ReplicatorFinder>) -> Self {
         Self {
             client,
             finder,
@@ -59,27 +62,27 @@ impl ClusterSource {
     }
 
     /// The last operation that a replicator knows to be committed.
-    pub async fn committed(&self) -> Result<u64, Error> {
+    pub async fn committed(&self) -> Result<u64, ArchiveError> {
         Ok(self.replicators().any_status().await?.commit_index)
     }
 
-    fn replicators(&self) -> Replicators {
+    fn replicators(&self) -> SourceReplicators {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Replicators> {
+    fn lock(&self) -> MutexGuard<'_, SourceReplicators> {
         self.replicators.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The status of the member of this cluster that answers first.
-    async fn first_status(&self, cluster: u64) -> Result<raftlog_proto::v1::NodeStatus, Error> {
+    /// The status of the member of this cluster that responds first.
+    async fn first_status(&self, cluster: u64) -> Result<raftlog_proto::v1::NodeStatus, ArchiveError> {
         let endpoints = self.client.endpoints();
         let statuses = endpoints.iter().map(|node| {
             Box::pin(async move {
                 let status = self.client.status_of(node, STATUS_TIMEOUT).await;
-                let status = status.map_err(|error| Error::unavailable(error.to_string()))?;
+                let status = status.map_err(|error| ArchiveError::unavailable(error.to_string()))?;
                 let other = || {
-                    Error::unavailable(format!(
+                    ArchiveError::unavailable(format!(
                         "{node} is no member of cluster {cluster:016x}: see 'raftctl status'"
                     ))
                 };
@@ -91,15 +94,15 @@ impl ClusterSource {
     }
 }
 
-fn temporary(error: &ClientError) -> Error {
-    Error::temporary(error.to_string())
+fn temporary(error: &ClientError) -> ArchiveError {
+    ArchiveError::temporary(error.to_string())
 }
 
-impl Source for ClusterSource {
-    type Operations = LogReader;
-    type Data = Download;
+impl ArchiveSource for ClusterSource {
+    type Operations = ClusterLogReader;
+    type Data = ArchiverSnapshotDownload;
 
-    async fn cluster(&self) -> Result<Found, Error> {
+    async fn cluster(&self) -> Result<SourceClusterInfo, ArchiveError> {
         // Without any node, the known replicators may still serve the log.
         if let Ok(found) = self.finder.find().await {
             *self.lock() = found;
@@ -110,7 +113,7 @@ impl Source for ClusterSource {
             running_hash: status.commit_hash,
             attributes_hash: status.commit_attributes_hash,
         };
-        Ok(Found {
+        Ok(SourceClusterInfo {
             cluster: status.cluster_id,
             committed,
             attributes_from: status.attributes_from,
@@ -121,26 +124,30 @@ impl Source for ClusterSource {
         self.replicators().any_retains_all(cluster).await
     }
 
-    async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
+    async fn dropped(&self, cluster: u64, next: u64) -> DroppedOperations {
         self.replicators().dropped(cluster, next).await
     }
 
-    fn operations(&self, cluster: u64, from: u64, until: Until) -> LogReader {
-        let reading = Reading {
+    fn operations(&self, cluster: u64, from: u64, until: SourceReadLimit) -> ClusterLogReader {
+        let reading = LogReadTask {
             replicators: self.replicators(),
             finder: Arc::clone(&self.finder),
             cluster,
         };
-        LogReader::start(reading, from, until)
+        ClusterLogReader::start(reading, from, until)
     }
 
-    async fn consumers(&self, cluster: u64, known: u64) -> Result<Option<Exported>, Error> {
+    async fn consumers(
+        &self,
+        cluster: u64,
+        known: u64,
+    ) -> Result<Option<ExportedConsumerTable>, ArchiveError> {
         // Nodes of earlier versions do not have the call.
         let status = self.first_status(cluster).await?;
         if status.feature_level < FeatureLevel::CONSUMERS.get().into() {
             return Ok(None);
         }
-        let mut table = Exported {
+        let mut table = ExportedConsumerTable {
             index: 0,
             revision: u64::MAX,
             consumers: consumers::StoredConsumers::new(),
@@ -162,12 +169,12 @@ impl Source for ClusterSource {
                 .map_err(|error| temporary(&error))?;
             if page.cluster_id != cluster {
                 self.client.advance();
-                return Err(Error::temporary(
+                return Err(ArchiveError::temporary(
                     "a node of another cluster has answered: check the endpoints",
                 ));
             }
             if page.revision <= known {
-                return Ok(Some(Exported {
+                return Ok(Some(ExportedConsumerTable {
                     index: page.commit_index,
                     revision: page.revision,
                     consumers: consumers::StoredConsumers::new(),
@@ -178,7 +185,7 @@ impl Source for ClusterSource {
             table.index = table.index.max(page.commit_index);
             table.revision = table.revision.min(page.revision);
             let invalid = |why| {
-                Error::temporary(format!(
+                ArchiveError::temporary(format!(
                     "a node has sent an invalid table of consumers ({why}): check its version"
                 ))
             };
@@ -189,45 +196,45 @@ impl Source for ClusterSource {
                 return Ok(Some(table));
             }
         }
-        Err(Error::temporary(
+        Err(ArchiveError::temporary(
             "the table of consumers does not end: check the version of the nodes",
         ))
     }
 
-    async fn level(&self, cluster: u64) -> Option<Reached> {
+    async fn level(&self, cluster: u64) -> Option<ReachedFeatureLevel> {
         let status = self.first_status(cluster).await.ok()?;
-        Some(Reached {
+        Some(ReachedFeatureLevel {
             index: status.commit_index,
             level: FeatureLevel::new(status.feature_level.try_into().ok()?)?,
         })
     }
 
-    async fn progress(&self, cluster: u64) -> Option<Progress> {
+    async fn progress(&self, cluster: u64) -> Option<ExecutorProgressRecord> {
         let endpoints = self.client.endpoints();
         let requests = endpoints
             .iter()
             .map(|node| self.client.status_of(node, STATUS_TIMEOUT));
-        let mut answers = requests.collect::<FuturesUnordered<_>>();
+        let mut responses = requests.collect::<FuturesUnordered<_>>();
         let mut statuses = Vec::new();
-        while let Some(answer) = answers.next().await {
+        while let Some(answer) = responses.next().await {
             let Some(status) = answer.ok().filter(|status| status.cluster_id == cluster) else {
                 continue;
             };
             // Other executors have no progress to archive, so there is no need to wait for the remaining nodes.
             let executor = status.replicator.as_ref().and_then(|it| it.executor.as_ref());
-            if executor.is_some_and(|executor| Executor::of(&executor.kind).is_none()) {
+            if executor.is_some_and(|executor| DeliveryExecutorKind::of(&executor.kind).is_none()) {
                 return None;
             }
             statuses.push(status);
         }
-        Progress::of(&statuses)
+        ExecutorProgressRecord::of(&statuses)
     }
 
-    async fn snapshot(&self) -> Result<(Taken, Download), Error> {
+    async fn snapshot(&self) -> Result<(SourceSnapshotInfo, ArchiverSnapshotDownload), ArchiveError> {
         let taken = self.client.take_snapshot().await;
         let (response, node) = taken.map_err(|error| temporary(&error))?;
         let manifest = response.snapshot.ok_or_else(|| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "{node} answered without a snapshot: check that it is a node of this version"
             ))
         })?;
@@ -236,11 +243,11 @@ impl Source for ClusterSource {
         let executor = replicator
             .and_then(|replicator| replicator.executor)
             .ok_or_else(|| {
-                Error::temporary(format!(
+                ArchiveError::temporary(format!(
                     "{node} does not say which executor it has: start its replicator"
                 ))
             })?;
-        let download = Download {
+        let download = ArchiverSnapshotDownload {
             client: self.client.clone(),
             node,
             request: DownloadSnapshotRequest {
@@ -251,7 +258,7 @@ impl Source for ClusterSource {
             bytes: manifest.bytes,
             stream: None,
         };
-        let taken = Taken {
+        let taken = SourceSnapshotInfo {
             position: ArchivePosition {
                 index: response.index,
                 running_hash: response.running_hash,
@@ -266,7 +273,7 @@ impl Source for ClusterSource {
 
 /// A snapshot that is being downloaded. An interrupted download continues with a new stream.
 #[derive(Debug)]
-pub struct Download {
+pub struct ArchiverSnapshotDownload {
     client: Client,
     node: Endpoint,
     /// Its offset is that of the next data.
@@ -275,8 +282,8 @@ pub struct Download {
     stream: Option<Streaming<DownloadSnapshotResponse>>,
 }
 
-impl Data for Download {
-    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+impl SnapshotDataStream for ArchiverSnapshotDownload {
+    async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
         let mut interruptions = 0;
         while self.request.offset < self.bytes {
             match self.receive().await {
@@ -285,7 +292,7 @@ impl Data for Download {
                     return Ok(Some(chunk.data));
                 }
                 Err(status) if reason_of(&status).as_deref() == Some(reason::SNAPSHOT_GONE) => {
-                    return Err(Error::temporary(format!(
+                    return Err(ArchiveError::temporary(format!(
                         "{} replaced the snapshot during its download: {}",
                         self.node,
                         status.message()
@@ -296,7 +303,7 @@ impl Data for Download {
                         .as_ref()
                         .err()
                         .map_or("it does not send the next data", Status::message);
-                    return Err(Error::temporary(format!(
+                    return Err(ArchiveError::temporary(format!(
                         "cannot download a snapshot from {}: {why}",
                         self.node
                     )));
@@ -312,9 +319,9 @@ impl Data for Download {
     }
 }
 
-impl Download {
+impl ArchiverSnapshotDownload {
     async fn receive(&mut self) -> Result<Option<DownloadSnapshotResponse>, Status> {
-        let received = tokio::time::timeout(PAUSE_MAX, async {
+        let received = tokio::time::timeout(DOWNLOAD_IDLE_TIMEOUT, async {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
                 none => none.insert(self.client.download_snapshot(&self.node, self.request).await?),

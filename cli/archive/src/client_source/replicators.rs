@@ -7,17 +7,19 @@ use raftlog_client::{Endpoint, OperationLog};
 use raftlog_proto::v1::GetLogStatusResponse;
 
 use super::{STATUS_TIMEOUT, temporary};
-use crate::{error::Error, object::ArchivePosition, objects::ArchiveFuture, source::Dropped};
+use crate::{
+    backend::ArchiveFuture, error::ArchiveError, object::ArchivePosition, source::DroppedOperations,
+};
 
 /// Finds the replicators of a cluster, which change with its members.
-pub trait Finder: Debug + Send + Sync {
+pub trait ReplicatorFinder: Debug + Send + Sync {
     /// The present replicators.
-    fn find(&self) -> ArchiveFuture<'_, Replicators>;
+    fn find(&self) -> ArchiveFuture<'_, SourceReplicators>;
 }
 
 /// The replicators of a cluster.
 #[derive(Debug, Clone)]
-pub struct Replicators {
+pub struct SourceReplicators {
     /// Reads from them.
     pub log: OperationLog,
     /// Their addresses.
@@ -26,10 +28,12 @@ pub struct Replicators {
     pub unknown: Vec<String>,
 }
 
-impl Replicators {
+impl SourceReplicators {
     /// Prefers a replicator whose node runs: others may be left from the cluster before a recovery.
-    pub(super) async fn any_status(&self) -> Result<GetLogStatusResponse, Error> {
-        let mut result = Err(Error::lasting("no replicators: give --replicators HOST:PORT,..."));
+    pub(super) async fn any_status(&self) -> Result<GetLogStatusResponse, ArchiveError> {
+        let mut result = Err(ArchiveError::permanent(
+            "no replicators: give --replicators HOST:PORT,...",
+        ));
         for replicator in &self.endpoints {
             match self.status(replicator).await {
                 Ok(status) if status.disconnected_milliseconds == 0 => return Ok(status),
@@ -39,19 +43,19 @@ impl Replicators {
         result
     }
 
-    pub(super) async fn status(&self, replicator: &Endpoint) -> Result<GetLogStatusResponse, Error> {
+    pub(super) async fn status(&self, replicator: &Endpoint) -> Result<GetLogStatusResponse, ArchiveError> {
         match self.log.status_of(replicator, STATUS_TIMEOUT).await {
-            Ok(status) if status.cluster_id == 0 => Err(Error::temporary(format!(
+            Ok(status) if status.cluster_id == 0 => Err(ArchiveError::temporary(format!(
                 "the replicator at {replicator} has never been connected to a node: start its node"
             ))),
             status => status.map_err(|error| temporary(&error)),
         }
     }
 
-    /// One replicator is enough: the flag may be missing on the others by mistake. `None` if none of this cluster answers.
+    /// One replicator is enough: the flag may be missing on the others by mistake. `None` if none of this cluster responds.
     pub(super) async fn any_retains_all(&self, cluster: u64) -> Option<bool> {
-        let answers = join_all(self.endpoints.iter().map(|replicator| self.status(replicator))).await;
-        let own = answers
+        let responses = join_all(self.endpoints.iter().map(|replicator| self.status(replicator))).await;
+        let own = responses
             .into_iter()
             .flatten()
             .filter(|status| status.cluster_id == cluster);
@@ -59,7 +63,7 @@ impl Replicators {
     }
 
     /// Asks all replicators which operations of the cluster they have dropped.
-    pub(super) async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
+    pub(super) async fn dropped(&self, cluster: u64, next: u64) -> DroppedOperations {
         let requests = self.endpoints.iter().map(|replicator| async move {
             let status = self.log.status_of(replicator, STATUS_TIMEOUT).await;
             (replicator, status)
@@ -69,24 +73,24 @@ impl Replicators {
             .unknown
             .first()
             .map(|why| format!("a replicator is not known ({why})"));
-        dropped.doubt = dropped.doubt.or(unknown);
+        dropped.may_be_held = dropped.may_be_held.or(unknown);
         dropped
     }
 }
 
 fn dropped(
-    answers: Vec<(&Endpoint, Result<GetLogStatusResponse, raftlog_client::Error>)>,
+    responses: Vec<(&Endpoint, Result<GetLogStatusResponse, raftlog_client::Error>)>,
     cluster: u64,
     next: u64,
-) -> Dropped {
+) -> DroppedOperations {
     let mut positions = Vec::new();
-    let mut doubt = None;
-    for (replicator, answer) in answers {
-        match answer {
-            Err(why) => doubt = Some(format!("a replicator does not answer ({why})")),
+    let mut may_be_held = None;
+    for (replicator, response) in responses {
+        match response {
+            Err(why) => may_be_held = Some(format!("a replicator does not answer ({why})")),
             Ok(status) if status.cluster_id != cluster => {}
             Ok(status) if (1..=next).contains(&status.first_index) => {
-                doubt = Some(format!(
+                may_be_held = Some(format!(
                     "the replicator at {replicator} holds it, and did not send it"
                 ));
             }
@@ -99,7 +103,7 @@ fn dropped(
         }
     }
     let last = positions.into_iter().min_by_key(|position| position.index);
-    Dropped { last, doubt }
+    DroppedOperations { last, may_be_held }
 }
 
 #[cfg(test)]
@@ -131,7 +135,7 @@ mod tests {
             ),
         ] {
             let found = dropped(vec![(&replicator, holds(1, 31, 30)), (&replicator, other)], 1, 11);
-            let found = (found.last.map(|last| last.index), found.doubt.is_some());
+            let found = (found.last.map(|last| last.index), found.may_be_held.is_some());
             assert_eq!(found, (Some(last), has_doubt), "{name}");
         }
     }

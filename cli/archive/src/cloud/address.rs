@@ -3,10 +3,10 @@
 use http::Uri;
 use reqwest::Url;
 
-use crate::Error;
+use crate::ArchiveError;
 
 /// Checks the URL of a server. `origin` is the flag or the variable that it comes from.
-pub(super) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
+pub(super) fn endpoint(origin: &str, url: &str) -> Result<String, ArchiveError> {
     let rest = url
         .strip_prefix("https://")
         .or_else(|| url.strip_prefix("http://"));
@@ -15,16 +15,16 @@ pub(super) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
         return Ok(url.to_owned());
     }
     // The URL is not quoted, because it may contain a password.
-    Err(Error::lasting(format!(
+    Err(ArchiveError::permanent(format!(
         "{origin} is not the URL of a server: give http:// or https://, a host, and if needed a port up to 65535, such as \
          https://s3.example.com:9000"
     )))
 }
 
 /// Checks the URL of a service that gets secrets and returns credentials.
-pub(super) fn issuer(origin: &str, url: &str) -> Result<String, Error> {
+pub(super) fn issuer(origin: &str, url: &str) -> Result<String, ArchiveError> {
     if !url.starts_with("https://") {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "{origin} does not begin with https://, and the token of a role must not be sent without TLS: correct it"
         )));
     }
@@ -32,25 +32,25 @@ pub(super) fn issuer(origin: &str, url: &str) -> Result<String, Error> {
 }
 
 /// Puts the bucket before the host of a checked endpoint, unless it is there already.
-pub(super) fn virtual_hosted(endpoint: &str, bucket: &str) -> Result<String, Error> {
+pub(super) fn virtual_hosted(endpoint: &str, bucket: &str) -> Result<String, ArchiveError> {
     let (scheme, rest) = endpoint.split_once("://").unwrap_or_default();
     let rest = rest.strip_prefix(&format!("{bucket}.")).unwrap_or(rest);
     let url = format!("{scheme}://{bucket}.{}", rest.trim_end_matches('/'));
     if is_url(&url) {
         return Ok(url);
     }
-    Err(Error::lasting(format!(
+    Err(ArchiveError::permanent(format!(
         "{endpoint} has no host name to put the bucket before: give the endpoint by its name, or remove --virtual-hosted"
     )))
 }
 
 /// Checks a region, which becomes a part of headers and host names. `origin` is the setting that it comes from.
-pub(super) fn region(origin: &str, region: &str) -> Result<String, Error> {
+pub(super) fn region(origin: &str, region: &str) -> Result<String, ArchiveError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if region.bytes().all(is_allowed) && is_url(&format!("https://s3.{region}.amazonaws.com")) {
         return Ok(region.to_owned());
     }
-    Err(Error::lasting(format!(
+    Err(ArchiveError::permanent(format!(
         "{origin} is {region:?}, which is not a region: give a name such as eu-central-1"
     )))
 }

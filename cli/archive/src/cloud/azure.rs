@@ -7,13 +7,13 @@ use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureB
 
 use super::{
     BucketOptions, address,
-    bucket::{Action, Bucket, retries, unusable},
-    checked::Checked,
-    client::{Http, Trust},
-    options::{Variable, first},
-    refusal::Refusal,
+    bucket::{BucketAction, BucketBackend, retries, unusable},
+    checked::CheckedCredentialProvider,
+    client::{CloudHttpClient, TrustedCas},
+    options::{EnvVarLookup, first_set},
+    rejection::CloudRejection,
 };
-use crate::{BucketLocation, Error};
+use crate::{ArchiveError, BucketLocation};
 
 const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
 const ACCOUNTS: [&str; 2] = ["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"];
@@ -27,23 +27,23 @@ const SAS_TOKENS: [&str; 2] = ["AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY
 pub(super) fn open(
     location: &BucketLocation,
     options: &BucketOptions,
-    variable: Variable<'_>,
-) -> Result<Bucket<MicrosoftAzure>, Error> {
+    variable: EnvVarLookup<'_>,
+) -> Result<BucketBackend<MicrosoftAzure>, ArchiveError> {
     let (account, endpoint) = account(options, variable)?;
     let builder = MicrosoftAzureBuilder::new()
         .with_account(account)
         .with_container_name(&location.bucket)
         .with_endpoint(endpoint.clone())
         .with_retry(retries());
-    let http = Http::new(Trust::SYSTEM)?;
+    let http = CloudHttpClient::new(TrustedCas::SYSTEM)?;
     let (issuing, origin) = with_credentials(builder.clone(), options, variable, &http)?;
     // Only a store that was built has a provider. The error could quote a part of a key.
     let issuing = issuing.build().map_err(|_| {
-        Error::lasting(format!(
+        ArchiveError::permanent(format!(
             "{origin} has no valid key or SAS token: copy it again from the storage account"
         ))
     })?;
-    let checked = Checked {
+    let checked = CheckedCredentialProvider {
         provider: Arc::clone(issuing.credentials()),
         origin: origin.to_owned(),
     };
@@ -51,7 +51,7 @@ pub(super) fn open(
         .with_http_connector(http)
         .with_credentials(Arc::new(checked))
         .build();
-    Bucket::new(
+    BucketBackend::new(
         store.map_err(|error| unusable(location, &error))?,
         location,
         &endpoint,
@@ -60,7 +60,7 @@ pub(super) fn open(
 }
 
 /// A field of the connection string, with the name of that variable.
-fn field(variable: Variable<'_>, name: &str) -> Option<(&'static str, String)> {
+fn field(variable: EnvVarLookup<'_>, name: &str) -> Option<(&'static str, String)> {
     let text = variable(CONNECTION_STRING)?;
     let mut fields = text.split(';').filter_map(|field| field.split_once('='));
     let (_, value) = fields.find(|(known, _)| known.trim().eq_ignore_ascii_case(name))?;
@@ -68,18 +68,18 @@ fn field(variable: Variable<'_>, name: &str) -> Option<(&'static str, String)> {
 }
 
 /// The name of the storage account, and its URL.
-fn account(options: &BucketOptions, variable: Variable<'_>) -> Result<(String, String), Error> {
-    let (origin, account) = first(variable, &ACCOUNTS)
+fn account(options: &BucketOptions, variable: EnvVarLookup<'_>) -> Result<(String, String), ArchiveError> {
+    let (origin, account) = first_set(variable, &ACCOUNTS)
         .or_else(|| field(variable, "AccountName"))
         .or_else(|| account_of_endpoint(variable))
         .ok_or_else(|| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "the storage account of the Azure container is not known: set {}",
                 ACCOUNTS[0]
             ))
         })?;
     if !is_account(&account) {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "{origin} does not have the name of a storage account: give 3 to 24 lowercase letters and digits"
         )));
     }
@@ -97,12 +97,12 @@ fn account(options: &BucketOptions, variable: Variable<'_>) -> Result<(String, S
 
 /// The account of a connection string without `AccountName`, as Azure makes it for a SAS token. The name is in the path for an emulator, and
 /// otherwise begins the host. A custom domain hides it, but only requests that are signed with a key need it.
-fn account_of_endpoint(variable: Variable<'_>) -> Option<(&'static str, String)> {
+fn account_of_endpoint(variable: EnvVarLookup<'_>) -> Option<(&'static str, String)> {
     let (origin, url) = field(variable, "BlobEndpoint")?;
     let url: Uri = url.parse().unwrap_or_default();
     let in_host = url.host().and_then(|host| Some(host.split_once(".blob.")?.0));
     let name = in_host.or_else(|| url.path().split('/').nth(1));
-    let has_key = first(variable, &KEYS)
+    let has_key = first_set(variable, &KEYS)
         .or_else(|| field(variable, "AccountKey"))
         .is_some();
     let name = name
@@ -120,20 +120,20 @@ fn is_account(name: &str) -> bool {
 fn with_credentials(
     builder: MicrosoftAzureBuilder,
     options: &BucketOptions,
-    variable: Variable<'_>,
-    http: &Http,
-) -> Result<(MicrosoftAzureBuilder, &'static str), Error> {
+    variable: EnvVarLookup<'_>,
+    http: &CloudHttpClient,
+) -> Result<(MicrosoftAzureBuilder, &'static str), ArchiveError> {
     let advice =
         "check AZURE_CLIENT_ID, AZURE_TENANT_ID, and the secret or the federated credential of that identity";
     let builder = builder.with_http_connector(http.for_credentials(advice));
-    if let Some((origin, key)) = first(variable, &KEYS).or_else(|| field(variable, "AccountKey")) {
+    if let Some((origin, key)) = first_set(variable, &KEYS).or_else(|| field(variable, "AccountKey")) {
         return Ok((
             builder.with_credential_type("access_key").with_access_key(key),
             origin,
         ));
     }
     if let Some((origin, token)) =
-        first(variable, &SAS_TOKENS).or_else(|| field(variable, "SharedAccessSignature"))
+        first_set(variable, &SAS_TOKENS).or_else(|| field(variable, "SharedAccessSignature"))
     {
         return Ok((
             builder
@@ -158,7 +158,7 @@ fn with_credentials(
     if options.allows_metadata(variable)? {
         return Ok((with_managed_identity(builder, variable)?, "the metadata service"));
     }
-    Err(Error::lasting(format!(
+    Err(ArchiveError::permanent(format!(
         "there are no credentials for Azure: set {} or {}, use a workload identity, or for a managed identity give --metadata-credentials",
         KEYS[0], SAS_TOKENS[0]
     )))
@@ -167,11 +167,12 @@ fn with_credentials(
 /// The identity at Microsoft Entra ID that the secret or the token in `origin` belongs to.
 fn with_application(
     builder: MicrosoftAzureBuilder,
-    variable: Variable<'_>,
+    variable: EnvVarLookup<'_>,
     origin: &str,
-) -> Result<MicrosoftAzureBuilder, Error> {
+) -> Result<MicrosoftAzureBuilder, ArchiveError> {
     let required = |name: &str| {
-        variable(name).ok_or_else(|| Error::lasting(format!("{origin} is set, and {name} is not: set both")))
+        variable(name)
+            .ok_or_else(|| ArchiveError::permanent(format!("{origin} is set, and {name} is not: set both")))
     };
     let client = required("AZURE_CLIENT_ID")?;
     let tenant = required("AZURE_TENANT_ID")?;
@@ -179,7 +180,7 @@ fn with_application(
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
     {
-        return Err(Error::lasting(
+        return Err(ArchiveError::permanent(
             "AZURE_TENANT_ID is neither an ID nor a domain: correct it",
         ));
     }
@@ -194,20 +195,20 @@ fn with_application(
 
 fn with_managed_identity(
     builder: MicrosoftAzureBuilder,
-    variable: Variable<'_>,
-) -> Result<MicrosoftAzureBuilder, Error> {
+    variable: EnvVarLookup<'_>,
+) -> Result<MicrosoftAzureBuilder, ArchiveError> {
     // `object_store` reads this variable itself, and panics if it does not fit into a header.
     if std::env::var("IDENTITY_HEADER").is_ok_and(|secret| HeaderValue::from_str(&secret).is_err()) {
-        return Err(Error::lasting(
+        return Err(ArchiveError::permanent(
             "IDENTITY_HEADER contains a line break or another control character: remove it",
         ));
     }
-    let http = Http::direct(Trust::SYSTEM)?
+    let http = CloudHttpClient::direct(TrustedCas::SYSTEM)?
         .for_credentials("check the managed identity of the host, and AZURE_CLIENT_ID");
     let mut builder = builder
         .with_credential_type("managed_identity")
         .with_http_connector(http);
-    if let Some((origin, url)) = first(variable, &["AZURE_MSI_ENDPOINT", "IDENTITY_ENDPOINT"]) {
+    if let Some((origin, url)) = first_set(variable, &["AZURE_MSI_ENDPOINT", "IDENTITY_ENDPOINT"]) {
         builder = builder.with_msi_endpoint(address::endpoint(origin, &url)?);
     }
     Ok(match variable("AZURE_CLIENT_ID") {
@@ -216,8 +217,8 @@ fn with_managed_identity(
     })
 }
 
-fn explain(refusal: &Refusal, _: Action) -> Option<String> {
-    let advice = match (refusal.status, refusal.code.as_str()) {
+fn explain(rejection: &CloudRejection, _: BucketAction) -> Option<String> {
+    let advice = match (rejection.status, rejection.code.as_str()) {
         (_, "ContainerNotFound") => "create the container, or check the URL and the storage account",
         (_, "AuthorizationPermissionMismatch") => {
             "the identity needs the role Storage Blob Data Contributor, and a SAS token the permissions rwl, for --keep also d"
@@ -227,14 +228,14 @@ fn explain(refusal: &Refusal, _: Action) -> Option<String> {
         }
         _ => return None,
     };
-    Some(format!("it answers {refusal}; {advice}"))
+    Some(format!("it answers {rejection}; {advice}"))
 }
 
 /// None of these tests makes a request.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Provider, cloud::options::environment};
+    use crate::{CloudProvider, cloud::options::environment};
 
     const ACCOUNT: (&str, &str) = (ACCOUNTS[0], "shop");
 
@@ -265,7 +266,7 @@ mod tests {
     #[test]
     fn connection_string_of_a_sas_token_needs_no_account_name() {
         let location = BucketLocation {
-            provider: Provider::Azure,
+            provider: CloudProvider::Azure,
             bucket: "backups".to_owned(),
             prefix: String::new(),
         };
@@ -296,7 +297,7 @@ mod tests {
     #[test]
     fn unusable_credentials_are_named_and_not_quoted() {
         let location = BucketLocation {
-            provider: Provider::Azure,
+            provider: CloudProvider::Azure,
             bucket: "backups".to_owned(),
             prefix: String::new(),
         };

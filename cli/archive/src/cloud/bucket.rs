@@ -14,10 +14,10 @@ use object_store::{
     RetryConfig, UpdateVersion, path::Path,
 };
 
-use super::{failure::Failure, refusal::Refusal};
+use super::{failure::CloudRequestError, rejection::CloudRejection};
 use crate::{
-    BucketLocation, Error,
-    objects::{ArchiveFuture, Created, Objects, Replaced},
+    ArchiveError, BucketLocation,
+    backend::{ArchiveFuture, CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
 };
 
 /// How often, and how long, a failed request is sent again.
@@ -30,26 +30,26 @@ pub(super) fn retries() -> RetryConfig {
 }
 
 /// The error of settings that `object_store` does not accept.
-pub(super) fn unusable(location: &BucketLocation, why: &dyn Display) -> Error {
-    Error::lasting(format!("cannot use {location}: {why}"))
+pub(super) fn unusable(location: &BucketLocation, why: &dyn Display) -> ArchiveError {
+    ArchiveError::permanent(format!("cannot use {location}: {why}"))
 }
 
-/// What a request does. Each needs a permission of its own.
+/// The kind of a request to a bucket. Each kind needs a permission of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum BucketAction {
     List,
     Read,
     Write,
     Delete,
 }
 
-/// Explains a refusal with the terms of a provider, and says what to do next. `None` if it knows nothing about it.
-pub(super) type Explain = fn(&Refusal, Action) -> Option<String>;
+/// Explains a rejection with the terms of a provider, and says what to do next. `None` if it knows nothing about it.
+pub(super) type ExplainRejectionFn = fn(&CloudRejection, BucketAction) -> Option<String>;
 
 /// Whether the store has rejected the form of a request.
 fn is_invalid(error: &StoreError) -> bool {
-    Failure::refusal(error)
-        .is_some_and(|refusal| refusal.status == StatusCode::BAD_REQUEST && !refusal.is_transient())
+    CloudRequestError::rejection(error)
+        .is_some_and(|rejection| rejection.status == StatusCode::BAD_REQUEST && !rejection.is_transient())
 }
 
 /// The form of the entity tag in `If-Match`.
@@ -72,7 +72,7 @@ impl EtagForm {
 
 /// It is generic, so that a binary does not contain the calls of `ObjectStore` that archives have no use for.
 #[derive(Debug)]
-pub(super) struct Bucket<S> {
+pub(super) struct BucketBackend<S> {
     store: S,
     /// The same store with a checksum in each write, and whether that has turned out to be needed.
     checksummed: Option<(S, AtomicBool)>,
@@ -81,17 +81,17 @@ pub(super) struct Bucket<S> {
     prefix: Path,
     url: String,
     server: String,
-    explain: Explain,
+    explain: ExplainRejectionFn,
 }
 
-impl<S: ObjectStore> Bucket<S> {
+impl<S: ObjectStore> BucketBackend<S> {
     /// `server` is for messages, and tells a bucket from its mirror.
     pub(super) fn new(
         store: S,
         location: &BucketLocation,
         server: &str,
-        explain: Explain,
-    ) -> Result<Self, Error> {
+        explain: ExplainRejectionFn,
+    ) -> Result<Self, ArchiveError> {
         Ok(Self {
             store,
             checksummed: None,
@@ -103,8 +103,8 @@ impl<S: ObjectStore> Bucket<S> {
         })
     }
 
-    /// Buckets with Object Lock refuse writes without a checksum, and some stores refuse the header of a checksum. So `store`, which sends
-    /// it, is used once a write has been refused as invalid.
+    /// Buckets with Object Lock reject writes without a checksum, and some stores reject the header of a checksum. So `store`, which sends
+    /// it, is used once a write has been rejected as invalid.
     pub(super) fn or_with_checksums(self, store: S) -> Self {
         Self {
             checksummed: Some((store, AtomicBool::new(false))),
@@ -134,8 +134,8 @@ impl<S: ObjectStore> Bucket<S> {
     }
 
     /// The version of an object, if it has this content.
-    async fn version_with(&self, name: &str, content: &Bytes) -> Result<Option<UpdateVersion>, Error> {
-        let unread = |error| self.failed(Action::Read, Some(name), &error);
+    async fn version_with(&self, name: &str, content: &Bytes) -> Result<Option<UpdateVersion>, ArchiveError> {
+        let unread = |error| self.failed(BucketAction::Read, Some(name), &error);
         let found = self
             .store
             .get_opts(&self.path(name), GetOptions::default())
@@ -163,38 +163,39 @@ impl<S: ObjectStore> Bucket<S> {
         Some(parts.join("/"))
     }
 
-    fn failed(&self, action: Action, object: Option<&str>, error: &StoreError) -> Error {
+    fn failed(&self, action: BucketAction, object: Option<&str>, error: &StoreError) -> ArchiveError {
         let Self { url, server, .. } = self;
-        let refusal = Failure::refusal(error);
-        let why = match refusal {
-            Some(refusal) if refusal.is_of_cold_object() => {
+        let rejection = CloudRequestError::rejection(error);
+        let why = match rejection {
+            Some(rejection) if rejection.is_of_cold_object() => {
                 format!(
                     "it is in cold storage ({}): have the store restore it if you need it",
-                    refusal.code
+                    rejection.code
                 )
             }
-            Some(refusal) => (self.explain)(refusal, action)
-                .unwrap_or_else(|| format!("it answers {refusal}; check its log and the endpoint")),
-            None => Failure::explanation(error),
+            Some(rejection) => (self.explain)(rejection, action)
+                .unwrap_or_else(|| format!("it answers {rejection}; check its log and the endpoint")),
+            None => CloudRequestError::explanation(error),
         };
         let verb = match action {
-            Action::List => "list",
-            Action::Read => "read from",
-            Action::Write => "write to",
-            Action::Delete => "delete from",
+            BucketAction::List => "list",
+            BucketAction::Read => "read from",
+            BucketAction::Write => "write to",
+            BucketAction::Delete => "delete from",
         };
         let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
         let message = format!("cannot {verb} {url} at {server}{object}: {why}");
-        if action == Action::Read
-            && refusal.is_some_and(|refusal| refusal.is_of_cold_object() || refusal.is_of_retired_key())
+        if action == BucketAction::Read
+            && rejection
+                .is_some_and(|rejection| rejection.is_of_cold_object() || rejection.is_of_retired_key())
         {
-            return Error::unavailable(message);
+            return ArchiveError::unavailable(message);
         }
-        Error::temporary(message)
+        ArchiveError::temporary(message)
     }
 }
 
-impl<S: ObjectStore> Objects for Bucket<S> {
+impl<S: ObjectStore> ObjectStoreBackend for BucketBackend<S> {
     fn url(&self) -> &str {
         &self.url
     }
@@ -203,17 +204,22 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         Some(&self.server)
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome> {
         Box::pin(async move {
             match self.put(&self.path(name), object, PutMode::Create).await {
-                Ok(()) => Ok(Created::Now),
-                Err(StoreError::AlreadyExists { .. }) => Ok(Created::Before),
-                Err(error) => Err(self.failed(Action::Write, Some(name), &error)),
+                Ok(()) => Ok(CreateObjectOutcome::Created),
+                Err(StoreError::AlreadyExists { .. }) => Ok(CreateObjectOutcome::AlreadyExists),
+                Err(error) => Err(self.failed(BucketAction::Write, Some(name), &error)),
             }
         })
     }
 
-    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+    fn replace<'a>(
+        &'a self,
+        name: &'a str,
+        old: Bytes,
+        new: Bytes,
+    ) -> ArchiveFuture<'a, ReplaceObjectOutcome> {
         Box::pin(async move {
             let path = self.path(name);
             let forms = if self.needs_bare_etags.load(Ordering::Relaxed) {
@@ -221,11 +227,11 @@ impl<S: ObjectStore> Objects for Bucket<S> {
             } else {
                 [EtagForm::AsReceived, EtagForm::Bare]
             };
-            let mut outcome = Ok(Replaced::Conflict);
+            let mut outcome = Ok(ReplaceObjectOutcome::Conflict);
             for form in forms {
                 // Reading again tells a real conflict from a rejected form.
                 let Some(version) = self.version_with(name, &old).await? else {
-                    return Ok(Replaced::Conflict);
+                    return Ok(ReplaceObjectOutcome::Conflict);
                 };
                 match self
                     .put(&path, new.clone(), PutMode::Update(form.apply(version)))
@@ -234,7 +240,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
                     Ok(()) => {
                         self.needs_bare_etags
                             .store(form == EtagForm::Bare, Ordering::Relaxed);
-                        return Ok(Replaced::Now);
+                        return Ok(ReplaceObjectOutcome::Replaced);
                     }
                     Err(StoreError::Precondition { .. }) => {}
                     Err(error) if is_invalid(&error) => outcome = Err(error),
@@ -245,8 +251,8 @@ impl<S: ObjectStore> Objects for Bucket<S> {
                 }
             }
             outcome.map_err(|error| {
-                let error = self.failed(Action::Write, Some(name), &error);
-                Error::temporary(format!(
+                let error = self.failed(BucketAction::Write, Some(name), &error);
+                ArchiveError::temporary(format!(
                     "{error}; an erasure has to overwrite objects, on S3 with If-Match"
                 ))
             })
@@ -264,12 +270,14 @@ impl<S: ObjectStore> Objects for Bucket<S> {
                 found.bytes().await
             };
             // An empty object has no range.
-            let is_empty = |refusal: &Refusal| refusal.status == StatusCode::RANGE_NOT_SATISFIABLE;
+            let is_empty = |rejection: &CloudRejection| rejection.status == StatusCode::RANGE_NOT_SATISFIABLE;
             match read.await {
                 Ok(object) => Ok(Some(object)),
                 Err(StoreError::NotFound { .. }) => Ok(None),
-                Err(error) if Failure::refusal(&error).is_some_and(is_empty) => Ok(Some(Bytes::new())),
-                Err(error) => Err(self.failed(Action::Read, Some(name), &error)),
+                Err(error) if CloudRequestError::rejection(&error).is_some_and(is_empty) => {
+                    Ok(Some(Bytes::new()))
+                }
+                Err(error) => Err(self.failed(BucketAction::Read, Some(name), &error)),
             }
         })
     }
@@ -289,7 +297,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
                 Ok(self.name(&object.location).map(|name| (name, object.size)))
             });
             let found: Result<Vec<_>, _> = found.try_collect().await;
-            found.map_err(|error| self.failed(Action::List, None, &error))
+            found.map_err(|error| self.failed(BucketAction::List, None, &error))
         })
     }
 
@@ -297,7 +305,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         Box::pin(async move {
             match self.store.delete(&self.path(name)).await {
                 Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
-                Err(error) => Err(self.failed(Action::Delete, Some(name), &error)),
+                Err(error) => Err(self.failed(BucketAction::Delete, Some(name), &error)),
             }
         })
     }
@@ -306,7 +314,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         Box::pin(async {
             let prefix = Some(&self.prefix).filter(|prefix| !prefix.as_ref().is_empty());
             let found = self.store.list_with_delimiter(prefix).await;
-            let found = found.map_err(|error| self.failed(Action::List, None, &error))?;
+            let found = found.map_err(|error| self.failed(BucketAction::List, None, &error))?;
             Ok(found
                 .common_prefixes
                 .iter()
@@ -322,13 +330,14 @@ mod tests {
 
     #[test]
     fn a_mirror_on_another_server_is_another_archive() {
-        let Ok(crate::Location::Bucket(location)) = crate::Location::parse("s3://backups") else {
+        let Ok(crate::ArchiveLocation::Bucket(location)) = crate::ArchiveLocation::parse("s3://backups")
+        else {
             panic!("this is a bucket");
         };
         let at = |server| {
             let objects = object_store::memory::InMemory::new();
-            crate::Store::new(std::sync::Arc::new(
-                Bucket::new(objects, &location, server, |_, _| None).unwrap(),
+            crate::ArchiveStore::new(std::sync::Arc::new(
+                BucketBackend::new(objects, &location, server, |_, _| None).unwrap(),
             ))
         };
         assert!(at("a").is_same_as(&at("a")));

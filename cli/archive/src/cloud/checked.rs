@@ -7,36 +7,36 @@ use object_store::{
     aws::AwsCredential, azure::AzureCredential, client::CredentialProvider, gcp::GcpCredential,
 };
 
-use super::failure::Failure;
-use crate::Error;
+use super::failure::CloudRequestError;
+use crate::ArchiveError;
 
 /// The credentials of another provider, without white space around them.
 #[derive(Debug)]
-pub(super) struct Checked<C> {
+pub(super) struct CheckedCredentialProvider<C> {
     pub(super) provider: Arc<dyn CredentialProvider<Credential = C>>,
     /// The source of the credentials, for messages.
     pub(super) origin: String,
 }
 
 #[async_trait]
-impl<C: Credential> CredentialProvider for Checked<C> {
+impl<C: HeaderCredential> CredentialProvider for CheckedCredentialProvider<C> {
     type Credential = C;
 
     async fn get_credential(&self) -> object_store::Result<Arc<C>> {
         let given = self.provider.get_credential().await?;
         Ok(given
             .check(&self.origin)
-            .map_err(|error| Failure::new(error.to_string()))?)
+            .map_err(|error| CloudRequestError::new(error.to_string()))?)
     }
 }
 
 /// Credentials of which some parts are sent in headers.
-pub(super) trait Credential: Debug + Send + Sync {
-    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, Error>;
+pub(super) trait HeaderCredential: Debug + Send + Sync {
+    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, ArchiveError>;
 }
 
-impl Credential for AwsCredential {
-    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, Error> {
+impl HeaderCredential for AwsCredential {
+    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, ArchiveError> {
         let in_header = |name: &str, value: &str| header(&format!("the {name} from {origin}"), value);
         let token = self
             .token
@@ -50,15 +50,15 @@ impl Credential for AwsCredential {
     }
 }
 
-impl Credential for GcpCredential {
-    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, Error> {
+impl HeaderCredential for GcpCredential {
+    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, ArchiveError> {
         let bearer = header(&format!("the token from {origin}"), &self.bearer)?;
         Ok(Arc::new(Self { bearer }))
     }
 }
 
-impl Credential for AzureCredential {
-    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, Error> {
+impl HeaderCredential for AzureCredential {
+    fn check(self: Arc<Self>, origin: &str) -> Result<Arc<Self>, ArchiveError> {
         let Self::BearerToken(token) = &*self else {
             return Ok(self);
         };
@@ -70,12 +70,12 @@ impl Credential for AzureCredential {
 }
 
 /// A value for a header. The error does not quote it, because it may be a secret.
-pub(super) fn header(name: &str, value: &str) -> Result<String, Error> {
+pub(super) fn header(name: &str, value: &str) -> Result<String, ArchiveError> {
     let value = value.trim();
     if value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
         return Ok(value.to_owned());
     }
-    Err(Error::lasting(format!(
+    Err(ArchiveError::permanent(format!(
         "{name} contains a line break or another character that is not printable ASCII: remove it"
     )))
 }

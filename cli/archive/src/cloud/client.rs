@@ -1,4 +1,4 @@
-//! Sends the requests of `object_store` and `aws-config`, and explains the answers that they have no use for.
+//! Sends the requests of `object_store` and `aws-config`, and explains the responses that they have no use for.
 
 use std::{
     fs,
@@ -26,17 +26,17 @@ use raftlog_tls::{secrets, web};
 use reqwest::{Body, Client, ClientBuilder, Request, Url, redirect};
 use rustls::{ClientConfig, pki_types::CertificateDer};
 
-use super::{failure::Failure, refusal::Refusal};
-use crate::{Error, object::OBJECT_BYTES_MAX};
+use super::{failure::CloudRequestError, rejection::CloudRejection};
+use crate::{ArchiveError, object::OBJECT_BYTES_MAX};
 
-/// Time limit for a request and its answer: enough for the largest object at 150 kB/s.
+/// Time limit for a request and its response: enough for the largest object at 150 kB/s.
 const TIMEOUT: Duration = Duration::from_mins(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// No request begins on an older connection. Only a new one resolves the name again, which may have moved to another server.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(30);
-/// Limit on an answer, which is an object or a page of names.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
-const _: () = assert!(OBJECT_BYTES_MAX < ANSWER_BYTES_MAX as u64);
+/// Limit on a response, which is an object or a page of names.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+const _: () = assert!(OBJECT_BYTES_MAX < RESPONSE_BYTES_MAX as u64);
 /// The headers, and the parameters of queries and forms, that contain secrets. A server may repeat them in its message.
 const SECRET_HEADERS: [&str; 5] = [
     "authorization",
@@ -55,14 +55,14 @@ const SECRET_PARAMETERS: [&str; 5] = [
 
 /// The CAs of servers.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Trust<'a> {
+pub(super) struct TrustedCas<'a> {
     /// The variable with which users choose them, for messages.
     pub(super) variable: &'static str,
     /// The file that has them; `None` for those that the system trusts.
     pub(super) file: Option<&'a Path>,
 }
 
-impl Trust<'_> {
+impl TrustedCas<'_> {
     /// The TLS library reads this variable itself.
     pub(super) const SYSTEM: Self = Self {
         variable: "SSL_CERT_FILE",
@@ -72,22 +72,22 @@ impl Trust<'_> {
 
 /// An HTTP client. Clones share its connections.
 #[derive(Debug, Clone)]
-pub(super) struct Http {
-    connections: Arc<Connections>,
+pub(super) struct CloudHttpClient {
+    connections: Arc<CloudConnectionPool>,
     ca_variable: &'static str,
-    /// If it asks for credentials instead of objects: what to do if they are refused.
+    /// Set if the client requests credentials instead of objects: what to do if the request is rejected.
     advice: Option<&'static str>,
 }
 
 #[derive(Debug)]
-struct Connections {
+struct CloudConnectionPool {
     builder: fn() -> ClientBuilder,
     tls: ClientConfig,
-    /// The client that has them, and when it was made.
+    /// The client that holds the connections, and when it was created.
     current: Mutex<Option<(Client, Instant)>>,
 }
 
-impl Connections {
+impl CloudConnectionPool {
     /// The client for a request that begins `now`. Earlier requests go on with theirs.
     fn client(&self, now: Instant) -> reqwest::Result<Client> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -108,18 +108,18 @@ impl Connections {
     }
 }
 
-impl Http {
+impl CloudHttpClient {
     /// A client for a store.
-    pub(super) fn new(trust: Trust<'_>) -> Result<Self, Error> {
+    pub(super) fn new(trust: TrustedCas<'_>) -> Result<Self, ArchiveError> {
         Self::build(Client::builder, trust)
     }
 
-    /// Like [`Http::new`], but ignores the proxy variables of the environment.
-    pub(super) fn direct(trust: Trust<'_>) -> Result<Self, Error> {
+    /// Like [`CloudHttpClient::new`], but ignores the proxy variables of the environment.
+    pub(super) fn direct(trust: TrustedCas<'_>) -> Result<Self, ArchiveError> {
         Self::build(|| Client::builder().no_proxy(), trust)
     }
 
-    /// The same client for a service that issues credentials. `advice` says what to do if that refuses.
+    /// The same client for a service that issues credentials. `advice` says what to do if that service rejects a request.
     pub(super) fn for_credentials(&self, advice: &'static str) -> Self {
         Self {
             advice: Some(advice),
@@ -127,16 +127,16 @@ impl Http {
         }
     }
 
-    fn build(builder: fn() -> ClientBuilder, trust: Trust<'_>) -> Result<Self, Error> {
+    fn build(builder: fn() -> ClientBuilder, trust: TrustedCas<'_>) -> Result<Self, ArchiveError> {
         let authorities = match trust.file {
             Some(file) => certificates(file, trust.variable)?,
             None => web::system_ca_certificates(),
         };
         let tls = web::config(authorities, None)
-            .map_err(|why| Error::lasting(format!("{why} ({})", trust.variable)))?;
+            .map_err(|why| ArchiveError::permanent(format!("{why} ({})", trust.variable)))?;
         let current = Mutex::default();
         Ok(Self {
-            connections: Arc::new(Connections {
+            connections: Arc::new(CloudConnectionPool {
                 builder,
                 tls,
                 current,
@@ -146,12 +146,12 @@ impl Http {
         })
     }
 
-    /// Sends a request, and reads the whole answer.
+    /// Sends a request, and reads the whole response.
     pub(super) async fn exchange(&self, request: HttpRequest) -> Result<(Parts, Bytes), HttpError> {
         // This kind is sent again even if it is a PUT, which at worst finds its own object.
         let again = HttpErrorKind::Request;
         let failed = |kind, error: &(dyn std::error::Error + 'static)| {
-            HttpError::new(kind, Failure::of_connection(error, self.ca_variable))
+            HttpError::new(kind, CloudRequestError::of_connection(error, self.ca_variable))
         };
         let request = Request::try_from(request.map(Body::wrap)).map_err(|error| failed(again, &error))?;
         let client = self
@@ -168,12 +168,12 @@ impl Http {
             failed(kind, &error.without_url())
         })?;
         let (parts, body) = http::Response::<Body>::from(response).into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed(again, &*error))?;
         Ok((parts, body.to_bytes()))
     }
 
-    /// Like [`Http::exchange`], but a refusal is an error, unless `object_store` interprets it.
+    /// Like [`CloudHttpClient::exchange`], but a rejection is an error, unless `object_store` interprets it.
     pub(super) async fn send(&self, request: HttpRequest) -> Result<(Parts, Bytes), HttpError> {
         let sent = secrets_in(&request);
         let host = request.uri().host().unwrap_or_default().to_owned();
@@ -181,39 +181,39 @@ impl Http {
             if self.advice.is_none() {
                 return error;
             }
-            let why = Failure::explanation(&error);
+            let why = CloudRequestError::explanation(&error);
             HttpError::new(
                 error.kind(),
-                Failure::new(format!("cannot ask {host} for credentials: {why}")),
+                CloudRequestError::new(format!("cannot ask {host} for credentials: {why}")),
             )
         })?;
         if parts.status.is_success() {
             return Ok((parts, body));
         }
         let text = secrets::hide(&body, sent.iter().map(String::as_str));
-        let refusal = Refusal::new(parts.status, &parts.headers, &text);
-        let kind = if refusal.is_transient() {
+        let rejection = CloudRejection::new(parts.status, &parts.headers, &text);
+        let kind = if rejection.is_transient() {
             HttpErrorKind::Request
         } else {
             HttpErrorKind::Unknown
         };
         let failure = match self.advice {
-            Some(advice) => Failure::new(format!(
-                "{host} is asked for credentials, and answers {refusal}; {advice}"
+            Some(advice) => CloudRequestError::new(format!(
+                "{host} is asked for credentials, and answers {rejection}; {advice}"
             )),
-            None if is_interpreted(&refusal) => return Ok((parts, body)),
-            None => Failure::Refused(refusal),
+            None if is_interpreted(&rejection) => return Ok((parts, body)),
+            None => CloudRequestError::Rejected(rejection),
         };
         Err(HttpError::new(kind, failure))
     }
 
-    /// Sends a request to the security token service or to SSO. Requests and answers contain secrets, so both need TLS.
-    async fn ask_for_credentials(&self, request: SdkRequest) -> Result<SdkResponse, Failure> {
+    /// Sends a request to the security token service or to SSO. Requests and responses contain secrets, so both need TLS.
+    async fn request_credentials(&self, request: SdkRequest) -> Result<SdkResponse, CloudRequestError> {
         let request = request
             .try_into_http1x()
-            .map_err(|error| Failure::of_connection(&error, self.ca_variable))?;
+            .map_err(|error| CloudRequestError::of_connection(&error, self.ca_variable))?;
         if request.uri().scheme_str() != Some("https") {
-            return Err(Failure::new(format!(
+            return Err(CloudRequestError::new(format!(
                 "the token of a role must not be sent to {} without TLS; set AWS_ENDPOINT_URL_STS or AWS_ENDPOINT_URL_SSO to an \
                  https:// URL",
                 request.uri().host().unwrap_or_default()
@@ -221,48 +221,49 @@ impl Http {
         }
         let request = request.map(|body| body.bytes().unwrap_or_default().to_vec().into());
         let answer = self.send(request).await;
-        let (parts, body) = answer.map_err(|error| Failure::new(Failure::explanation(&error)))?;
+        let (parts, body) =
+            answer.map_err(|error| CloudRequestError::new(CloudRequestError::explanation(&error)))?;
         let response = http::Response::from_parts(parts, SdkBody::from(body));
         response
             .try_into()
-            .map_err(|error| Failure::of_connection(&error, self.ca_variable))
+            .map_err(|error| CloudRequestError::of_connection(&error, self.ca_variable))
     }
 }
 
 #[async_trait]
-impl HttpService for Http {
+impl HttpService for CloudHttpClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (parts, body) = self.send(request).await?;
         Ok(http::Response::from_parts(parts, body.into()))
     }
 }
 
-impl HttpConnector for Http {
+impl HttpConnector for CloudHttpClient {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
-impl sdk::HttpConnector for Http {
+impl sdk::HttpConnector for CloudHttpClient {
     fn call(&self, request: SdkRequest) -> HttpConnectorFuture {
         let http = self.clone();
         HttpConnectorFuture::new(async move {
-            let answer = http.ask_for_credentials(request).await;
+            let answer = http.request_credentials(request).await;
             answer.map_err(|failure| ConnectorError::other(failure.into(), None))
         })
     }
 }
 
-impl sdk::HttpClient for Http {
+impl sdk::HttpClient for CloudHttpClient {
     fn http_connector(&self, _: &HttpConnectorSettings, _: &RuntimeComponents) -> SharedHttpConnector {
         SharedHttpConnector::new(self.clone())
     }
 }
 
-/// Whether an answer only says that an object exists, or that it does not.
-fn is_interpreted(refusal: &Refusal) -> bool {
+/// Whether a response only says that an object exists, or that it does not.
+fn is_interpreted(rejection: &CloudRejection) -> bool {
     matches!(
-        (refusal.status, refusal.code.as_str()),
+        (rejection.status, rejection.code.as_str()),
         (StatusCode::NOT_MODIFIED | StatusCode::PRECONDITION_FAILED, _)
             // The object is missing, and not the bucket or the user.
             | (StatusCode::NOT_FOUND, "" | "NoSuchKey" | "BlobNotFound")
@@ -298,9 +299,9 @@ fn secrets_in(request: &HttpRequest) -> Vec<String> {
     found
 }
 
-fn certificates(file: &Path, variable: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+fn certificates(file: &Path, variable: &str) -> Result<Vec<CertificateDer<'static>>, ArchiveError> {
     let failed = |why: &dyn std::fmt::Display| {
-        Error::lasting(format!(
+        ArchiveError::permanent(format!(
             "cannot use the certificates in {} ({variable}): {why}",
             secrets::shown_path(file)
         ))
@@ -312,7 +313,7 @@ fn certificates(file: &Path, variable: &str) -> Result<Vec<CertificateDer<'stati
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cloud::refusal::tests::refusal;
+    use crate::cloud::rejection::tests::rejection;
 
     #[test]
     fn only_answers_about_the_existence_of_an_object_are_passed_on() {
@@ -327,7 +328,7 @@ mod tests {
             (409, "ConditionalRequestConflict", false),
             (403, "AccessDenied", false),
         ] {
-            let found = refusal(status, &format!("<Code>{code}</Code>"));
+            let found = rejection(status, &format!("<Code>{code}</Code>"));
             assert_eq!(is_interpreted(&found), expected, "{found}");
         }
     }
@@ -350,7 +351,7 @@ mod tests {
                 });
             }
         });
-        let http = Http::direct(Trust::SYSTEM).unwrap();
+        let http = CloudHttpClient::direct(TrustedCas::SYSTEM).unwrap();
         let start = Instant::now();
         for (second, connection) in [(0, "1"), (29, "1"), (30, "2"), (59, "2")] {
             let client = http

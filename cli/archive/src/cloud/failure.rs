@@ -5,20 +5,20 @@ use std::error::Error;
 use raftlog_text::{causes, one_line, root_cause};
 use rustls::CertificateError;
 
-use super::refusal::{Refusal, TEXT_LENGTH_MAX};
+use super::rejection::{CloudRejection, TEXT_LENGTH_MAX};
 
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    /// The store has refused it. The next step depends on the provider and on the request.
+pub(super) enum CloudRequestError {
+    /// The store has rejected it. The next step depends on the provider and on the request.
     #[error("it answers {0}")]
-    Refused(Refusal),
-    /// Any other reason, also a refusal of credentials, with the next step.
+    Rejected(CloudRejection),
+    /// Any other reason, also a rejection of credentials, with the next step.
     #[error("{0}")]
     Explained(String),
 }
 
-impl Failure {
+impl CloudRequestError {
     pub(super) fn new(why: impl Into<String>) -> Self {
         Self::Explained(why.into())
     }
@@ -49,17 +49,17 @@ impl Failure {
         }
     }
 
-    /// The answer of the store, if that is the cause of an error.
-    pub(super) fn refusal<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Refusal> {
+    /// The response of the store, if that is the cause of an error.
+    pub(super) fn rejection<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CloudRejection> {
         match causes(error).find_map(|cause| cause.downcast_ref::<Self>())? {
-            Self::Refused(refusal) => Some(refusal),
+            Self::Rejected(rejection) => Some(rejection),
             Self::Explained(_) => None,
         }
     }
 }
 
-impl From<Failure> for object_store::Error {
-    fn from(failure: Failure) -> Self {
+impl From<CloudRequestError> for object_store::Error {
+    fn from(failure: CloudRequestError) -> Self {
         Self::Generic {
             store: "archive",
             source: Box::new(failure),
@@ -75,12 +75,12 @@ mod tests {
 
     #[test]
     fn explanation_is_found_below_other_errors() {
-        let inner = io::Error::other(Failure::new("why"));
+        let inner = io::Error::other(CloudRequestError::new("why"));
         let error = object_store::Error::Generic {
             store: "S3",
             source: Box::new(inner),
         };
-        assert_eq!(Failure::explanation(&error), "why");
-        assert_eq!(Failure::explanation(&io::Error::other("a\nb")), "a b");
+        assert_eq!(CloudRequestError::explanation(&error), "why");
+        assert_eq!(CloudRequestError::explanation(&io::Error::other("a\nb")), "a b");
     }
 }

@@ -21,14 +21,14 @@ use serde_json::Value;
 
 use super::{
     BucketOptions, address,
-    bucket::{Action, Bucket, retries, unusable},
-    checked::Checked,
-    client::{Http, Trust},
-    failure::Failure,
-    options::{self, Variable, first},
-    refusal::Refusal,
+    bucket::{BucketAction, BucketBackend, retries, unusable},
+    checked::CheckedCredentialProvider,
+    client::{CloudHttpClient, TrustedCas},
+    failure::CloudRequestError,
+    options::{self, EnvVarLookup, first_set},
+    rejection::CloudRejection,
 };
-use crate::{BucketLocation, Error};
+use crate::{ArchiveError, BucketLocation};
 
 const KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
 const KEY_FILES: [&str; 2] = ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT"];
@@ -41,24 +41,24 @@ const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
 pub(super) fn open(
     location: &BucketLocation,
     options: &BucketOptions,
-    variable: Variable<'_>,
-) -> Result<Bucket<GoogleCloudStorage>, Error> {
-    let http = Http::new(Trust::SYSTEM)?;
+    variable: EnvVarLookup<'_>,
+) -> Result<BucketBackend<GoogleCloudStorage>, ArchiveError> {
+    let http = CloudHttpClient::new(TrustedCas::SYSTEM)?;
     let builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&location.bucket)
         .with_retry(retries());
     let mut endpoint = options.endpoint(variable, &["GOOGLE_BASE_URL"])?;
-    let (provider, origin) = match Key::find(variable)? {
+    let (provider, origin) = match GcpAccountKey::find(variable)? {
         Some(key) => {
             endpoint = endpoint.or(key.endpoint()?);
             (key.provider(builder.clone(), &http)?, key.origin)
         }
         None if options.allows_metadata(variable)? => {
-            let provider: GcpCredentialProvider = Arc::new(Metadata::new(variable)?);
+            let provider: GcpCredentialProvider = Arc::new(GcpMetadataProvider::new(variable)?);
             (provider, "the metadata service".to_owned())
         }
         None => {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "there are no credentials for Google Cloud Storage: set {} or {KEY}, or on GKE and Compute Engine give --metadata-credentials",
                 KEY_FILES[0]
             )));
@@ -66,12 +66,12 @@ pub(super) fn open(
     };
     let mut builder = builder
         .with_http_connector(http)
-        .with_credentials(Arc::new(Checked { provider, origin }));
+        .with_credentials(Arc::new(CheckedCredentialProvider { provider, origin }));
     if let Some(endpoint) = &endpoint {
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
     let store = builder.build().map_err(|error| unusable(location, &error))?;
-    Bucket::new(
+    BucketBackend::new(
         store,
         location,
         endpoint.as_deref().unwrap_or("Google Cloud Storage"),
@@ -80,25 +80,25 @@ pub(super) fn open(
 }
 
 /// The key of a service account, or the login of a user.
-struct Key {
+struct GcpAccountKey {
     json: Value,
     file: Option<PathBuf>,
     /// For messages.
     origin: String,
 }
 
-impl Key {
-    fn find(variable: Variable<'_>) -> Result<Option<Self>, Error> {
+impl GcpAccountKey {
+    fn find(variable: EnvVarLookup<'_>) -> Result<Option<Self>, ArchiveError> {
         let login = || Some(Path::new(&variable("HOME")?).join(LOGIN_FILE)).filter(|file| file.is_file());
         let (text, file, origin) = if let Some(text) = variable(KEY) {
             (text, None, KEY.to_owned())
-        } else if let Some(file) = first(variable, &KEY_FILES)
+        } else if let Some(file) = first_set(variable, &KEY_FILES)
             .map(|(_, file)| file.into())
             .or_else(login)
         {
             let origin = shown_path(&file).into_owned();
-            let text = options::read(&file).map_err(|error| {
-                Error::lasting(format!(
+            let text = options::read_secret_file(&file).map_err(|error| {
+                ArchiveError::permanent(format!(
                     "cannot read the credentials in {origin}: {error}; check {}",
                     KEY_FILES[0]
                 ))
@@ -107,13 +107,13 @@ impl Key {
         } else {
             return Ok(None);
         };
-        // What is not JSON is refused later, like any other text that is not a key.
+        // Invalid JSON is rejected later, like any other text that is not a key.
         let json = serde_json::from_str(&text).unwrap_or_default();
         Ok(Some(Self { json, file, origin }))
     }
 
     /// The keys for emulators have the URL of their store.
-    fn endpoint(&self) -> Result<Option<String>, Error> {
+    fn endpoint(&self) -> Result<Option<String>, ArchiveError> {
         let url = self.json.get("gcs_base_url").and_then(Value::as_str);
         url.map(|url| address::endpoint("gcs_base_url", url)).transpose()
     }
@@ -121,8 +121,8 @@ impl Key {
     fn provider(
         &self,
         builder: GoogleCloudStorageBuilder,
-        http: &Http,
-    ) -> Result<GcpCredentialProvider, Error> {
+        http: &CloudHttpClient,
+    ) -> Result<GcpCredentialProvider, ArchiveError> {
         let (key, value) = match (self.json.get("type").and_then(Value::as_str), &self.file) {
             (Some("authorized_user"), Some(file)) => (
                 GoogleConfigKey::ApplicationCredentials,
@@ -133,7 +133,7 @@ impl Key {
         let http = http.for_credentials("run 'gcloud auth application-default login'");
         // Only a store that was built has a provider. The error could quote the key.
         let store = builder.with_config(key, value).with_http_connector(http).build().map_err(|_| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "{} has neither the JSON key of a service account nor the login of a user: create a key, or for Workload Identity \
                  remove it and give --metadata-credentials",
                 self.origin
@@ -143,22 +143,23 @@ impl Key {
     }
 }
 
-/// The tokens of the metadata service. That of `object_store` continues with a fixed address if the given address fails.
+/// Gets tokens from the metadata service. The provider of `object_store` is not used, because it falls back to a fixed address if the given
+/// address fails.
 #[derive(Debug)]
-struct Metadata {
+struct GcpMetadataProvider {
     url: String,
-    http: Http,
+    http: CloudHttpClient,
     latest: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
 }
 
 #[derive(Deserialize)]
-struct Token {
+struct GcpTokenResponse {
     access_token: String,
     expires_in: u64,
 }
 
-impl Metadata {
-    fn new(variable: Variable<'_>) -> Result<Self, Error> {
+impl GcpMetadataProvider {
+    fn new(variable: EnvVarLookup<'_>) -> Result<Self, ArchiveError> {
         let host = variable(METADATA_HOST).unwrap_or_else(|| "metadata.google.internal".to_owned());
         let url = format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token");
         let url = address::endpoint(METADATA_HOST, &url)
@@ -166,24 +167,25 @@ impl Metadata {
             .filter(|_| !host.contains('/'));
         Ok(Self {
             url: url.ok_or_else(|| {
-                Error::lasting(format!("{METADATA_HOST} is not HOST or HOST:PORT: correct it"))
+                ArchiveError::permanent(format!("{METADATA_HOST} is not HOST or HOST:PORT: correct it"))
             })?,
-            http: Http::direct(Trust::SYSTEM)?
+            http: CloudHttpClient::direct(TrustedCas::SYSTEM)?
                 .for_credentials("check the service account of the pod or the host"),
             latest: Mutex::default(),
         })
     }
 
-    async fn ask(&self) -> Result<Token, Failure> {
+    async fn request_token(&self) -> Result<GcpTokenResponse, CloudRequestError> {
         let request = Request::get(&self.url)
             .header("metadata-flavor", "Google")
             .body(HttpRequestBody::empty());
-        let request = request.map_err(|error| Failure::new(error.to_string()))?;
-        let answer = self.http.send(request).await;
-        let (_, body) = answer.map_err(|error| Failure::new(Failure::explanation(&error)))?;
+        let request = request.map_err(|error| CloudRequestError::new(error.to_string()))?;
+        let response = self.http.send(request).await;
+        let (_, body) =
+            response.map_err(|error| CloudRequestError::new(CloudRequestError::explanation(&error)))?;
         // The error of the parser could quote a secret.
         serde_json::from_slice(&body).map_err(|_| {
-            Failure::new(format!(
+            CloudRequestError::new(format!(
                 "the metadata service answers without an access token: check {METADATA_HOST}"
             ))
         })
@@ -191,7 +193,7 @@ impl Metadata {
 }
 
 #[async_trait]
-impl CredentialProvider for Metadata {
+impl CredentialProvider for GcpMetadataProvider {
     type Credential = GcpCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<GcpCredential>> {
@@ -201,7 +203,7 @@ impl CredentialProvider for Metadata {
         {
             return Ok(Arc::clone(credential));
         }
-        let token = self.ask().await?;
+        let token = self.request_token().await?;
         let due = Instant::now() + RENEW_AFTER_MAX.min(Duration::from_secs(token.expires_in / 2));
         let credential = Arc::new(GcpCredential {
             bearer: token.access_token,
@@ -211,31 +213,31 @@ impl CredentialProvider for Metadata {
     }
 }
 
-fn explain(refusal: &Refusal, action: Action) -> Option<String> {
-    let advice = match (refusal.status, refusal.code.as_str(), action) {
+fn explain(rejection: &CloudRejection, action: BucketAction) -> Option<String> {
+    let advice = match (rejection.status, rejection.code.as_str(), action) {
         (_, "NoSuchBucket", _) => "create the bucket, or check the URL",
         (StatusCode::UNAUTHORIZED, ..) => "check the credentials, and the clock of this host",
-        (StatusCode::FORBIDDEN, _, Action::List) => "this needs storage.objects.list",
-        (StatusCode::FORBIDDEN, _, Action::Read) => "this needs storage.objects.get",
-        (StatusCode::FORBIDDEN, _, Action::Write) => "this needs storage.objects.create",
-        (StatusCode::FORBIDDEN, _, Action::Delete) => {
+        (StatusCode::FORBIDDEN, _, BucketAction::List) => "this needs storage.objects.list",
+        (StatusCode::FORBIDDEN, _, BucketAction::Read) => "this needs storage.objects.get",
+        (StatusCode::FORBIDDEN, _, BucketAction::Write) => "this needs storage.objects.create",
+        (StatusCode::FORBIDDEN, _, BucketAction::Delete) => {
             "--keep needs storage.objects.delete, and a shorter retention policy"
         }
         _ => return None,
     };
-    Some(format!("it answers {refusal}; {advice}"))
+    Some(format!("it answers {rejection}; {advice}"))
 }
 
 /// None of these tests makes a request.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Provider, cloud::options::environment};
+    use crate::{CloudProvider, cloud::options::environment};
 
     #[test]
     fn unusable_credentials_are_named_and_not_quoted() {
         let location = BucketLocation {
-            provider: Provider::Google,
+            provider: CloudProvider::Google,
             bucket: "backups".to_owned(),
             prefix: String::new(),
         };

@@ -10,12 +10,12 @@ mod client;
 mod failure;
 mod google;
 mod options;
-mod refusal;
+mod rejection;
 mod s3;
 
 use std::{ffi::OsString, sync::Arc};
 
-use crate::{BucketLocation, Error, Provider, Store};
+use crate::{ArchiveError, ArchiveStore, BucketLocation, CloudProvider};
 pub use options::BucketOptions;
 
 /// Opens the archive in a bucket, with the flags in `options` and the variables of `environment`. Nothing is sent yet. `warn` gets a line for
@@ -25,16 +25,16 @@ pub fn open_bucket(
     options: &BucketOptions,
     environment: fn(&str) -> Option<OsString>,
     warn: &mut dyn FnMut(&str),
-) -> Result<Store, Error> {
+) -> Result<ArchiveStore, ArchiveError> {
     let variable = |name: &str| options::trimmed(&environment(name)?.to_string_lossy());
-    Ok(Store::new(match (location.provider, options.s3_flag()) {
-        (Provider::S3, _) => Arc::new(s3::open(location, options, &variable, warn)?),
+    Ok(ArchiveStore::new(match (location.provider, options.s3_flag()) {
+        (CloudProvider::S3, _) => Arc::new(s3::open(location, options, &variable, warn)?),
         (_, Some(flag)) => {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "{flag} applies only to s3:// URLs, and not to {location}: remove it"
             )));
         }
-        (Provider::Google, None) => Arc::new(google::open(location, options, &variable)?),
-        (Provider::Azure, None) => Arc::new(azure::open(location, options, &variable)?),
+        (CloudProvider::Google, None) => Arc::new(google::open(location, options, &variable)?),
+        (CloudProvider::Azure, None) => Arc::new(azure::open(location, options, &variable)?),
     }))
 }

@@ -7,13 +7,13 @@ use std::{
 };
 
 use super::address;
-use crate::Error;
+use crate::ArchiveError;
 
 /// Maximum size of a file with credentials.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads an environment variable, as [`trimmed`] returns it.
-pub(super) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(super) type EnvVarLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The flags for a bucket. They are checked when it is opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,21 +45,21 @@ impl BucketOptions {
     /// The checked URL of the store, from the flag or else from the first of these variables.
     pub(super) fn endpoint(
         &self,
-        variable: Variable<'_>,
+        variable: EnvVarLookup<'_>,
         names: &[&'static str],
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, ArchiveError> {
         let given = self
             .endpoint
             .as_ref()
             .map(|url| ("--endpoint", url.trim().to_owned()));
-        let found = given.or_else(|| first(variable, names));
+        let found = given.or_else(|| first_set(variable, names));
         found
             .map(|(origin, url)| address::endpoint(origin, &url))
             .transpose()
     }
 
     /// Whether the user has allowed requests to a metadata service.
-    pub(super) fn allows_metadata(&self, variable: Variable<'_>) -> Result<bool, Error> {
+    pub(super) fn allows_metadata(&self, variable: EnvVarLookup<'_>) -> Result<bool, ArchiveError> {
         Ok(self.metadata_credentials || is_true(variable, "RAFTCTL_METADATA_CREDENTIALS")?)
     }
 }
@@ -70,23 +70,26 @@ pub(super) fn trimmed(value: &str) -> Option<String> {
 }
 
 /// The first of these variables that is set, with its name.
-pub(super) fn first(variable: Variable<'_>, names: &[&'static str]) -> Option<(&'static str, String)> {
+pub(super) fn first_set(
+    variable: EnvVarLookup<'_>,
+    names: &[&'static str],
+) -> Option<(&'static str, String)> {
     names.iter().find_map(|name| Some((*name, variable(name)?)))
 }
 
 /// Reads a variable that is a switch.
-pub(super) fn is_true(variable: Variable<'_>, name: &str) -> Result<bool, Error> {
+pub(super) fn is_true(variable: EnvVarLookup<'_>, name: &str) -> Result<bool, ArchiveError> {
     match variable(name).map(|value| value.to_ascii_lowercase()).as_deref() {
         Some("true" | "1") => Ok(true),
         None | Some("false" | "0") => Ok(false),
-        Some(_) => Err(Error::lasting(format!(
+        Some(_) => Err(ArchiveError::permanent(format!(
             "{name} is neither true nor false: correct it"
         ))),
     }
 }
 
 /// Reads a file with a secret, without its byte-order mark.
-pub(super) fn read(path: &Path) -> io::Result<String> {
+pub(super) fn read_secret_file(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // A comment in another encoding does no harm.

@@ -8,26 +8,29 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_consumers::stored;
 use raftlog_raft::ids::OperationIndex;
 
-use super::{Erasures, Rules};
+use super::{ArchiveErasureRules, ErasuresByIndex};
 use crate::{
-    ahead,
-    contents::{Contents, Listed, covering},
-    error::{Error, unless_temporary},
-    names::{self, LogName, Named, SnapshotName},
-    object::Head,
-    objects::Replaced,
-    retention,
-    segment::{self, Segment},
+    backend::ReplaceObjectOutcome,
+    contents::{ArchiveContents, ListedLogObject, covering},
+    error::{ArchiveError, unless_temporary},
+    names::{self, LogObjectName, ParsedObjectName, SnapshotName},
+    object::ArchiveObjectHead,
+    read_ahead, retention,
+    segment::{self, ArchiveSegment},
     snapshot,
-    store::{REWRITE, Store},
+    store::{ArchiveStore, REWRITE_REMEDY},
 };
 
 /// An object that other archivers change this often in a row is tried again later.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Replaces the segments that have data of these erasures. One that cannot be read does not keep the data in the others.
-pub(crate) async fn to_log(store: &Store, cluster: u64, erasures: &Erasures) -> Result<(), Error> {
-    let contents = Contents::unmerged(cluster, &store.names(cluster).await?);
+/// Replaces the segments that have data of these erasures. An unreadable segment does not stop the others from being replaced.
+pub(crate) async fn to_log(
+    store: &ArchiveStore,
+    cluster: u64,
+    erasures: &ErasuresByIndex,
+) -> Result<(), ArchiveError> {
+    let contents = ArchiveContents::unmerged(cluster, &store.names(cluster).await?);
     let mut affected = affected(&contents.with_attributes, erasures);
     for index in erasures.values().flat_map(|erasure| &erasure.indexes) {
         affected.extend(
@@ -36,22 +39,22 @@ pub(crate) async fn to_log(store: &Store, cluster: u64, erasures: &Erasures) -> 
                 .map(|listed| listed.name),
         );
     }
-    let rules = Arc::new(Rules::new(erasures.clone(), BTreeSet::new()));
+    let rules = Arc::new(ArchiveErasureRules::new(erasures.clone(), BTreeSet::new()));
     let replacements = affected.into_iter().map(|name| {
         let store = store.clone();
         let rules = Arc::clone(&rules);
         async move { unless_temporary(to_segment(&store, cluster, name, &rules).await) }
     });
-    let mut results = ahead::read(ahead::OBJECTS, replacements);
+    let mut results = read_ahead::read(read_ahead::CONCURRENT_OBJECTS, replacements);
     let mut outcome = Ok(());
     while let Some(result) = results.try_next().await? {
         outcome = outcome.and(result);
     }
-    outcome.map_err(|error| error.advising(REWRITE))
+    outcome.map_err(|error| error.with_advice(REWRITE_REMEDY))
 }
 
 /// The objects in which one of the erasures may select an operation.
-fn affected(log: &[Listed], erasures: &Erasures) -> BTreeSet<LogName> {
+fn affected(log: &[ListedLogObject], erasures: &ErasuresByIndex) -> BTreeSet<LogObjectName> {
     let lasts = log.iter().skip(1).map(|next| next.first - 1).chain([u64::MAX]);
     let selected = log.iter().zip(lasts).filter(|(listed, last)| {
         erasures
@@ -61,20 +64,25 @@ fn affected(log: &[Listed], erasures: &Erasures) -> BTreeSet<LogName> {
     selected.map(|(listed, _)| listed.name).collect()
 }
 
-async fn to_segment(store: &Store, cluster: u64, name: LogName, rules: &Rules) -> Result<(), Error> {
+async fn to_segment(
+    store: &ArchiveStore,
+    cluster: u64,
+    name: LogObjectName,
+    rules: &ArchiveErasureRules,
+) -> Result<(), ArchiveError> {
     let path = name.path(cluster);
     let undecodable = |error| store.undecodable(&path, &error);
     for _ in 0..ATTEMPTS_MAX {
         let old = store.read_existing(&path).await?;
-        let (head, body) = Head::split(&old).map_err(undecodable)?;
-        let mut segment = Segment::decode(&head, body).map_err(undecodable)?;
+        let (head, body) = ArchiveObjectHead::split(&old).map_err(undecodable)?;
+        let mut segment = ArchiveSegment::decode(&head, body).map_err(undecodable)?;
         if !rules.mask(&mut segment) {
             return Ok(());
         }
         let new = segment::encode_compressed(head.cluster, head.before, &segment.operations);
         let new = new.ok_or_else(|| store.corrupt(&path, "its operations do not fit into a segment"))?;
         drop(segment);
-        if store.replace(&path, old, new.into()).await? == Replaced::Now {
+        if store.replace(&path, old, new.into()).await? == ReplaceObjectOutcome::Replaced {
             return Ok(());
         }
     }
@@ -82,41 +90,45 @@ async fn to_segment(store: &Store, cluster: u64, name: LogName, rules: &Rules) -
 }
 
 /// Checks that the store lets this archiver replace an object, without changing the content of any.
-pub(crate) async fn check_store(store: &Store) -> Result<(), Error> {
+pub(crate) async fn check_store(store: &ArchiveStore) -> Result<(), ArchiveError> {
     // A lifecycle rule may have deleted the object, or moved it to cold storage. A failed read says nothing about replacements.
-    let Ok(Some(object)) = store.read(names::CHECK).await else {
+    let Ok(Some(object)) = store.read(names::CREATE_ONLY_CHECK).await else {
         return Ok(());
     };
     for _ in 0..ATTEMPTS_MAX {
         if store
-            .replace(names::CHECK, object.clone(), object.clone())
+            .replace(names::CREATE_ONLY_CHECK, object.clone(), object.clone())
             .await?
-            == Replaced::Now
+            == ReplaceObjectOutcome::Replaced
         {
             return Ok(());
         }
     }
-    Err(never_replaced(store, names::CHECK))
+    Err(never_replaced(store, names::CREATE_ONLY_CHECK))
 }
 
-fn never_replaced(store: &Store, path: &str) -> Error {
-    Error::temporary(format!(
+fn never_replaced(store: &ArchiveStore, path: &str) -> ArchiveError {
+    ArchiveError::temporary(format!(
         "{} reports a conflict whenever {path} is replaced: check that the store supports If-Match",
         store.url()
     ))
 }
 
-/// The snapshots of a cluster, in their relation to some erasures.
-pub(crate) struct Snapshots {
+/// The snapshots of a cluster, classified by whether they may have the data of some erasures.
+pub(crate) struct SnapshotErasurePlan {
     /// The objects that may have erased data, the manifests first.
     pub(crate) outdated: Vec<String>,
     /// One of the newest snapshots stays.
     pub(crate) is_renewed: bool,
 }
 
-impl Snapshots {
+impl SnapshotErasurePlan {
     /// Reads the snapshots from the first erased operation on.
-    pub(crate) async fn examine(store: &Store, cluster: u64, erasures: &Erasures) -> Result<Self, Error> {
+    pub(crate) async fn examine(
+        store: &ArchiveStore,
+        cluster: u64,
+        erasures: &ErasuresByIndex,
+    ) -> Result<Self, ArchiveError> {
         let all = store.names(cluster).await?;
         let contents = store.contents_of(cluster, &all).await?;
         let complete = &contents.snapshots;
@@ -128,16 +140,19 @@ impl Snapshots {
         let last = erasures.keys().last().copied().unwrap_or(0);
         let mut doubtful = BTreeSet::new();
         for &name in complete.iter().filter(|name| name.index >= first) {
-            match obeys(store, cluster, name, last).await {
+            match is_free_of_erased_data(store, cluster, name, last).await {
                 Ok(true) => {}
-                Err(error) if error.is_temporary() || error.is_unavailable() || error.is_newer() => {
+                Err(error) if error.is_temporary() || error.is_unavailable() || error.is_newer_format() => {
                     return Err(error);
                 }
                 Ok(false) | Err(_) => _ = doubtful.insert(name),
             }
         }
-        if let Some(name) = retention::beginnings(&contents).intersection(&doubtful).next() {
-            return Err(Error::lasting(format!(
+        if let Some(name) = retention::snapshots_after_gaps(&contents)
+            .intersection(&doubtful)
+            .next()
+        {
+            return Err(ArchiveError::permanent(format!(
                 "{} in {} is of the first snapshot after a gap, which may have erased data: delete its directory if you can lose the \
                  restores up to the next snapshot",
                 names::manifest(cluster, *name),
@@ -152,7 +167,7 @@ impl Snapshots {
             .into_iter()
             .map(|(path, _)| path)
             .filter(|path| match names::parse(cluster, path) {
-                Some(Named::Data(name)) => doubtful.contains(&name) || is_abandoned(name),
+                Some(ParsedObjectName::Data(name)) => doubtful.contains(&name) || is_abandoned(name),
                 _ => false,
             });
         // An idle cluster takes several snapshots at one operation.
@@ -168,7 +183,12 @@ impl Snapshots {
 }
 
 /// Whether a snapshot is free of the data of the erasures up to `last`. The state of an executor and the errors of workers can have any.
-async fn obeys(store: &Store, cluster: u64, name: SnapshotName, last: u64) -> Result<bool, Error> {
+async fn is_free_of_erased_data(
+    store: &ArchiveStore,
+    cluster: u64,
+    name: SnapshotName,
+    last: u64,
+) -> Result<bool, ArchiveError> {
     let (manifest, metadata) = snapshot::read_metadata(store, cluster, name).await?;
     if !matches!(manifest.executor.as_str(), "none" | "log") && name.index < last {
         return Ok(false);

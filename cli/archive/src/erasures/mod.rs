@@ -1,7 +1,8 @@
 //! The erasures of a running cluster, in its archive.
 //!
 //! A **rule** is a copy of an `$erase` operation in an object of its own, so that a reader knows it without the rest of the log. Every read
-//! obeys all rules. The objects keep the data until an archiver **applies** the rule, so a restore can ignore a mistaken erasure until then.
+//! enforces all rules. The objects keep the data until an archiver **applies** the rule, so a restore can ignore a mistaken erasure until
+//! then.
 //!
 //! An archiver of version 0.3.0 stores no rules. It neither compresses segments nor archives snapshots of a cluster that can erase, and
 //! later archivers store the missed rules before a snapshot. So only uncompressed segments after the newest snapshot can have missed ones.
@@ -17,40 +18,40 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{Erasure, Mask};
 
 use crate::{
-    ahead,
-    contents::Contents,
-    error::{Error, unless_temporary},
-    names::{self, RuleName},
-    object::{Encoding, Format},
-    segment::Segment,
-    store::Store,
+    contents::ArchiveContents,
+    error::{ArchiveError, unless_temporary},
+    names::{self, ErasureRuleName},
+    object::{ArchiveObjectFormat, SegmentEncoding},
+    read_ahead,
+    segment::ArchiveSegment,
+    store::ArchiveStore,
 };
-pub use progress::{Progress, progress, progress_of_rules};
+pub use progress::{ArchiveErasureProgress, progress, progress_of_rules};
 
 /// Erasures by the index of their operation.
-pub(crate) type Erasures = BTreeMap<u64, Erasure>;
+pub(crate) type ErasuresByIndex = BTreeMap<u64, Erasure>;
 
-/// The erasures that a read obeys.
+/// The erasures that a read enforces.
 #[derive(Debug)]
-pub(crate) struct Rules {
-    pub(crate) obeyed: Erasures,
-    /// The `$erase` operations that become stubs themselves, because a restored cluster would carry them out again.
+pub(crate) struct ArchiveErasureRules {
+    pub(crate) enforced: ErasuresByIndex,
+    /// The `$erase` operations that become tombstones themselves, because a restored cluster would carry them out again.
     pub(crate) ignored: BTreeSet<u64>,
     mask: Mask,
 }
 
-impl Rules {
-    pub(crate) fn new(obeyed: Erasures, ignored: BTreeSet<u64>) -> Self {
-        let mask = obeyed.values().collect();
+impl ArchiveErasureRules {
+    pub(crate) fn new(enforced: ErasuresByIndex, ignored: BTreeSet<u64>) -> Self {
+        let mask = enforced.values().collect();
         Self {
-            obeyed,
+            enforced,
             ignored,
             mask,
         }
     }
 
     /// Reads all rules. Applied ones count too, as a person may put back an old copy of an object.
-    pub(crate) async fn read(store: &Store, contents: &Contents) -> Result<Self, Error> {
+    pub(crate) async fn read(store: &ArchiveStore, contents: &ArchiveContents) -> Result<Self, ArchiveError> {
         let mut all = read(store, contents.cluster, contents.rules.stored.values().copied()).await?;
         all.extend(missed(store, contents, 0).await?);
         Ok(Self::new(all, BTreeSet::new()))
@@ -60,8 +61,8 @@ impl Rules {
         self.ignored.contains(&index) || self.mask.selects(OperationIndex(index), subject)
     }
 
-    /// Turns the selected operations into stubs, and drops the blocks that have their data. Returns whether there were any.
-    pub(crate) fn mask(&self, segment: &mut Segment) -> bool {
+    /// Turns the selected operations into tombstones, and drops the blocks that have their data. Returns whether there were any.
+    pub(crate) fn mask(&self, segment: &mut ArchiveSegment) -> bool {
         let last = self
             .mask
             .through()
@@ -88,14 +89,14 @@ impl Rules {
 
 /// Stores the rule of the erasure with this index at the time `now`.
 pub(crate) async fn write(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     index: u64,
     erasure: &Erasure,
     now: i64,
-) -> Result<(), Error> {
+) -> Result<(), ArchiveError> {
     let (_, data) = erasure.encode();
-    let name = RuleName {
+    let name = ErasureRuleName {
         index,
         time: now.max(0),
         crc: crc32fast::hash(&data),
@@ -104,7 +105,7 @@ pub(crate) async fn write(
 }
 
 /// Records that no object has the data of this erasure any more.
-pub(crate) async fn note_applied(store: &Store, cluster: u64, index: u64) -> Result<(), Error> {
+pub(crate) async fn note_applied(store: &ArchiveStore, cluster: u64, index: u64) -> Result<(), ArchiveError> {
     let text =
         Bytes::from_static(b"The name of this object has an erasure whose data are gone from the archive.\n");
     store
@@ -115,18 +116,24 @@ pub(crate) async fn note_applied(store: &Store, cluster: u64, index: u64) -> Res
 
 /// Reads these rules, and checks them.
 pub(crate) async fn read(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
-    names: impl Iterator<Item = RuleName>,
-) -> Result<Erasures, Error> {
+    names: impl Iterator<Item = ErasureRuleName>,
+) -> Result<ErasuresByIndex, ArchiveError> {
     let reads = names.map(|name| {
         let store = store.clone();
         async move { Ok((name.index, read_one(&store, cluster, name).await?)) }
     });
-    ahead::read(ahead::HEADS, reads).try_collect().await
+    read_ahead::read(read_ahead::CONCURRENT_HEADS, reads)
+        .try_collect()
+        .await
 }
 
-async fn read_one(store: &Store, cluster: u64, name: RuleName) -> Result<Erasure, Error> {
+async fn read_one(
+    store: &ArchiveStore,
+    cluster: u64,
+    name: ErasureRuleName,
+) -> Result<Erasure, ArchiveError> {
     let path = name.path(cluster);
     let data = store.read_existing(&path).await?;
     let erasure =
@@ -135,29 +142,33 @@ async fn read_one(store: &Store, cluster: u64, name: RuleName) -> Result<Erasure
         let remedy = format!("put back a copy of it, or the data of operation {}", name.index);
         store
             .corrupt(&path, "its checksum does not match")
-            .advising(&remedy)
+            .with_advice(&remedy)
     })
 }
 
 /// The erasures in the log that have no rule. An object that cannot be read is no error here: the code that needs it reports it.
 /// Objects that begin at or before the operation `searched` are left out.
-pub(crate) async fn missed(store: &Store, contents: &Contents, searched: u64) -> Result<Erasures, Error> {
+pub(crate) async fn missed(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    searched: u64,
+) -> Result<ErasuresByIndex, ArchiveError> {
     if !contents.retains_all {
-        return Ok(Erasures::new());
+        return Ok(ErasuresByIndex::new());
     }
     let cluster = contents.cluster;
     let snapshot = contents.snapshots.last().map_or(0, |name| name.index);
     let recent = contents.covering(&(snapshot.saturating_add(1)..=u64::MAX)).iter();
     let reads = recent
-        .filter(|listed| listed.first > searched && listed.name.format == Format::Attributes)
+        .filter(|listed| listed.first > searched && listed.name.format == ArchiveObjectFormat::Attributes)
         .map(|&listed| {
             let store = store.clone();
             let search = async move {
                 if matches!(
                     store.read_head(cluster, listed).await?.encoding,
-                    Encoding::Compressed { .. }
+                    SegmentEncoding::Compressed { .. }
                 ) {
-                    return Ok(Erasures::new());
+                    return Ok(ErasuresByIndex::new());
                 }
                 let (_, operations) = store.read_segment(cluster, listed).await?;
                 Ok(operations
@@ -167,7 +178,9 @@ pub(crate) async fn missed(store: &Store, contents: &Contents, searched: u64) ->
             };
             async move { Ok(unless_temporary(search.await)?.unwrap_or_default()) }
         });
-    let mut found = ahead::read(ahead::OBJECTS, reads).try_concat().await?;
+    let mut found = read_ahead::read(read_ahead::CONCURRENT_OBJECTS, reads)
+        .try_concat()
+        .await?;
     found.retain(|index, _| !contents.rules.stored.contains_key(index));
     Ok(found)
 }

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Erasures, read};
+use super::{ErasuresByIndex, read};
 use crate::{
-    contents::{Contents, RuleNames, covering},
+    contents::{ArchiveContents, ErasureRuleNames, covering},
     descendants::recorded_fork,
-    error::Error,
+    error::ArchiveError,
     object::ArchivePosition,
     operations,
-    store::Store,
+    store::ArchiveStore,
 };
 
 /// The state of an erasure, and of all earlier ones, in an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Progress {
+pub enum ArchiveErasureProgress {
     /// No archiver has stored its rule.
     NotStored,
     /// Objects still have the data. The last pending rule was stored at this time, in milliseconds since 1970.
@@ -27,38 +27,51 @@ pub enum Progress {
     Applied,
 }
 
-/// Looks for the data of the erasures up to the one with this index. What needs a person comes before what only needs time.
-pub async fn progress(store: &Store, cluster: u64, index: u64) -> Result<Progress, Error> {
-    let contents = Contents::unmerged(cluster, &store.names(cluster).await?);
+/// Looks for the data of the erasures up to the one with this index. States that need manual action take precedence over those that resolve
+/// with time.
+pub async fn progress(
+    store: &ArchiveStore,
+    cluster: u64,
+    index: u64,
+) -> Result<ArchiveErasureProgress, ArchiveError> {
+    let contents = ArchiveContents::unmerged(cluster, &store.names(cluster).await?);
     let rules = &contents.rules;
     let stored: Vec<_> = rules.stored.range(..=index).map(|(_, name)| *name).collect();
     let indexes: Vec<_> = stored.iter().map(|name| name.index).chain([index]).collect();
     if let Some(predecessor) = predecessor(store, &contents, &indexes).await? {
-        return Ok(Progress::Predecessor(predecessor));
+        return Ok(ArchiveErasureProgress::Predecessor(predecessor));
     }
     let erasures = read(store, cluster, stored.into_iter()).await?;
     if let Some(name) = without_subjects(store, &contents, &erasures).await? {
-        return Ok(Progress::WithoutSubjects(name));
+        return Ok(ArchiveErasureProgress::WithoutSubjects(name));
     }
     Ok(of_rules(rules, index))
 }
 
-/// Like [`progress`], by the names of the rules alone. That is cheap, but finds nothing that needs a person.
-pub async fn progress_of_rules(store: &Store, cluster: u64, index: u64) -> Result<Progress, Error> {
+/// Like [`progress`], by the names of the rules alone. That is cheap, but finds no state that needs manual action.
+pub async fn progress_of_rules(
+    store: &ArchiveStore,
+    cluster: u64,
+    index: u64,
+) -> Result<ArchiveErasureProgress, ArchiveError> {
     Ok(of_rules(&store.rule_names(cluster).await?, index))
 }
 
-fn of_rules(rules: &RuleNames, index: u64) -> Progress {
+fn of_rules(rules: &ErasureRuleNames, index: u64) -> ArchiveErasureProgress {
     if !rules.stored.contains_key(&index) {
-        return Progress::NotStored;
+        return ArchiveErasureProgress::NotStored;
     }
     let pending = rules.pending().filter(|name| name.index <= index);
     let latest = pending.map(|name| name.time).max();
-    latest.map_or(Progress::Applied, Progress::Stored)
+    latest.map_or(ArchiveErasureProgress::Applied, ArchiveErasureProgress::Stored)
 }
 
 /// The nearest ancestor in the archive to which not all erasures with these indexes were applied.
-async fn predecessor(store: &Store, contents: &Contents, erasures: &[u64]) -> Result<Option<u64>, Error> {
+async fn predecessor(
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    erasures: &[u64],
+) -> Result<Option<u64>, ArchiveError> {
     let mut others = BTreeSet::from_iter(store.clusters().await?);
     others.remove(&contents.cluster);
     let mut next = recorded_fork(store, contents).await?;
@@ -85,17 +98,17 @@ async fn predecessor(store: &Store, contents: &Contents, erasures: &[u64]) -> Re
     Ok(None)
 }
 
-async fn first_hashes(store: &Store, cluster: u64) -> Result<Option<ArchivePosition>, Error> {
+async fn first_hashes(store: &ArchiveStore, cluster: u64) -> Result<Option<ArchivePosition>, ArchiveError> {
     let operations = operations::of_object(store, &store.contents(cluster).await?, 1).await?;
     Ok(operations.first().map(|first| first.position))
 }
 
 /// A plain segment in the range of an erasure by subject.
 async fn without_subjects(
-    store: &Store,
-    contents: &Contents,
-    erasures: &Erasures,
-) -> Result<Option<String>, Error> {
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
+    erasures: &ErasuresByIndex,
+) -> Result<Option<String>, ArchiveError> {
     let attributes_from = contents.with_attributes.first().map_or(1, |listed| listed.first);
     for erasure in erasures.values().filter(|erasure| erasure.has_texts()) {
         let range = erasure.from.max(attributes_from)..=erasure.through;

@@ -10,7 +10,7 @@ use raftlog_storage::{Disk, DiskError, FileName, Op, Outcome};
 pub(super) const BUFFER_BYTES: u64 = 16 << 20;
 
 /// A disk whose writes are durable only after the next operation of another kind.
-pub(super) struct Buffered<'a> {
+pub(super) struct BufferedDisk<'a> {
     disk: &'a mut dyn Disk,
     waiting: Option<Op>,
     /// The offset after the write that waits.
@@ -18,7 +18,7 @@ pub(super) struct Buffered<'a> {
     written: Result<(), DiskError>,
 }
 
-impl<'a> Buffered<'a> {
+impl<'a> BufferedDisk<'a> {
     pub(super) fn new(disk: &'a mut dyn Disk) -> Self {
         Self {
             disk,
@@ -36,7 +36,7 @@ impl<'a> Buffered<'a> {
     }
 }
 
-impl Disk for Buffered<'_> {
+impl Disk for BufferedDisk<'_> {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         let Op::Write { file, offset, data } = op else {
             self.flush()?;
@@ -78,7 +78,7 @@ mod tests {
     fn writes_keep_their_order_and_a_failure_lasts() {
         let directory = tempfile::tempdir().unwrap();
         let mut disk = FileDisk::open(directory.path()).unwrap();
-        let mut disk = Buffered::new(&mut disk);
+        let mut disk = BufferedDisk::new(&mut disk);
         let file = FileName::named("file");
         let missing = FileName::named("missing");
         let write = |file, offset, data: &'static str| Op::Write {

@@ -14,8 +14,8 @@ use raftlog_storage::{
     snapshots::{CHUNK_BYTES, DataLength, Manifest, Refused, Snapshots, Whole},
 };
 
-use super::{Restored, buffered::BUFFER_BYTES};
-use crate::error::Error;
+use super::{RestoredNodeIdentity, buffered::BUFFER_BYTES};
+use crate::error::ArchiveError;
 
 pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32) -> Manifest {
     Manifest {
@@ -27,16 +27,16 @@ pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32)
 }
 
 /// A data directory without an identity, which no node accepts.
-pub(super) struct Directory<'a> {
+pub(super) struct NodeDirectoryWriter<'a> {
     disk: &'a mut dyn Disk,
     wal: Wal<Entry>,
     member: MemberId,
     last: LogPosition,
 }
 
-impl<'a> Directory<'a> {
+impl<'a> NodeDirectoryWriter<'a> {
     /// Writes the first batch of the log, which every member of a cluster has.
-    pub(super) fn create(disk: &'a mut dyn Disk, member: MemberId) -> Result<Self, Error> {
+    pub(super) fn create(disk: &'a mut dyn Disk, member: MemberId) -> Result<Self, ArchiveError> {
         let options = WalOptions {
             fill_ahead_bytes: BUFFER_BYTES,
             ..WalOptions::new(member.get())
@@ -59,15 +59,18 @@ impl<'a> Directory<'a> {
     }
 
     /// Records that the member keeps all operations after `start`, and that its replicator has them.
-    pub(super) fn record_moved(&mut self, start: HistoryStart) -> Result<(), Error> {
+    pub(super) fn record_moved_history(&mut self, start: HistoryStart) -> Result<(), ArchiveError> {
         let stored = retain_all::remember(self.disk).and_then(|()| self.disk.execute(&start.store()));
         stored
             .map(drop)
-            .map_err(|error| Error::lasting(error.to_string()))
+            .map_err(|error| ArchiveError::permanent(error.to_string()))
     }
 
     /// Begins a snapshot, after which the log continues.
-    pub(super) fn receive(&mut self, manifest: Manifest) -> Result<Receiving<'_, 'a>, Error> {
+    pub(super) fn receive(
+        &mut self,
+        manifest: Manifest,
+    ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
         self.begin(manifest, DataLength::Announced)
     }
 
@@ -76,18 +79,22 @@ impl<'a> Directory<'a> {
         &mut self,
         last: LogPosition,
         metadata: Bytes,
-    ) -> Result<Receiving<'_, 'a>, Error> {
+    ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
         self.begin(manifest(last, metadata, 0, 0), DataLength::Unknown)
     }
 
-    fn begin(&mut self, manifest: Manifest, length: DataLength) -> Result<Receiving<'_, 'a>, Error> {
+    fn begin(
+        &mut self,
+        manifest: Manifest,
+        length: DataLength,
+    ) -> Result<RestoredSnapshotWriter<'_, 'a>, ArchiveError> {
         let (mut snapshots, _) = Snapshots::open(self.disk).map_err(|error| failed(&error))?;
         let last = LogPosition {
             index: manifest.index,
             term: manifest.term,
         };
-        snapshots.begin(manifest, length).map_err(refused)?;
-        Ok(Receiving {
+        snapshots.begin(manifest, length).map_err(rejected)?;
+        Ok(RestoredSnapshotWriter {
             directory: self,
             snapshots,
             last,
@@ -96,16 +103,16 @@ impl<'a> Directory<'a> {
     }
 
     /// The size of the directory's volume.
-    pub(super) fn volume_bytes(&mut self) -> Result<u64, Error> {
+    pub(super) fn volume_bytes(&mut self) -> Result<u64, ArchiveError> {
         match self.disk.execute(&Op::Volume) {
             Ok(Outcome::Volume(bytes)) => Ok(bytes),
             Ok(other) => unreachable!("a disk answers with the size of its volume, not with {other:?}"),
-            Err(error) => Err(Error::lasting(error.to_string())),
+            Err(error) => Err(ArchiveError::permanent(error.to_string())),
         }
     }
 
     /// Appends entries, which follow all that was written before.
-    pub(super) fn append(&mut self, entries: Vec<Entry>) -> Result<(), Error> {
+    pub(super) fn append(&mut self, entries: Vec<Entry>) -> Result<(), ArchiveError> {
         let Some(last) = entries.last() else {
             return Ok(());
         };
@@ -117,7 +124,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Writes entries, which are all committed, so that the node need not hold them in memory when it starts.
-    fn write(&mut self, records: Vec<Entry>) -> Result<(), Error> {
+    fn write(&mut self, records: Vec<Entry>) -> Result<(), ArchiveError> {
         let mut state = Vec::new();
         let hard_state = HardState {
             term: self.last.term,
@@ -133,15 +140,15 @@ impl<'a> Directory<'a> {
         self.write_log()
     }
 
-    fn write_log(&mut self) -> Result<(), Error> {
+    fn write_log(&mut self) -> Result<(), ArchiveError> {
         while let Some((id, op)) = self.wal.next_op() {
             let result = self.disk.execute(&op);
             self.wal
                 .complete(id, result)
-                .map_err(|fatal| Error::lasting(fatal.to_string()))?;
+                .map_err(|fatal| ArchiveError::permanent(fatal.to_string()))?;
         }
         if self.wal.is_pending() {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "the disk of {} is full: make room",
                 self.disk.directory()
             )));
@@ -150,7 +157,12 @@ impl<'a> Directory<'a> {
     }
 
     /// Makes the directory that of a node, which is the only voter of a new cluster.
-    pub(super) fn finish(self, restored: Restored, parent: ClusterId, node: Member) -> Result<(), Error> {
+    pub(super) fn finish(
+        self,
+        restored: RestoredNodeIdentity,
+        parent: ClusterId,
+        node: Member,
+    ) -> Result<(), ArchiveError> {
         let member = Member {
             id: restored.member,
             voter: true,
@@ -170,41 +182,41 @@ impl<'a> Directory<'a> {
         let stored = self.disk.execute(&identity.store());
         stored
             .map(drop)
-            .map_err(|error| Error::lasting(error.to_string()))
+            .map_err(|error| ArchiveError::permanent(error.to_string()))
     }
 }
 
 /// A snapshot that is being written.
-pub(super) struct Receiving<'f, 'a> {
-    directory: &'f mut Directory<'a>,
+pub(super) struct RestoredSnapshotWriter<'f, 'a> {
+    directory: &'f mut NodeDirectoryWriter<'a>,
     snapshots: Snapshots,
     last: LogPosition,
     offset: u64,
 }
 
-impl Receiving<'_, '_> {
-    pub(super) fn push(&mut self, data: &[u8]) -> Result<(), Error> {
+impl RestoredSnapshotWriter<'_, '_> {
+    pub(super) fn push(&mut self, data: &[u8]) -> Result<(), ArchiveError> {
         for chunk in data.chunks(CHUNK_BYTES) {
-            self.snapshots.receive(self.offset, chunk).map_err(refused)?;
+            self.snapshots.receive(self.offset, chunk).map_err(rejected)?;
             self.offset += chunk.len() as u64;
             self.write()?;
         }
         Ok(())
     }
 
-    fn write(&mut self) -> Result<(), Error> {
+    fn write(&mut self) -> Result<(), ArchiveError> {
         let written = self.snapshots.write_now(self.directory.disk);
         written.map_err(|error| failed(&error))
     }
 
     /// Completes the snapshot, and leaves the log as it is.
-    pub(super) fn save(&mut self) -> Result<(), Error> {
-        self.snapshots.finish().map_err(refused)?;
+    pub(super) fn save(&mut self) -> Result<(), ArchiveError> {
+        self.snapshots.finish().map_err(rejected)?;
         self.write()
     }
 
     /// Completes the snapshot, and lets the log begin after it.
-    pub(super) fn finish(mut self) -> Result<(), Error> {
+    pub(super) fn finish(mut self) -> Result<(), ArchiveError> {
         self.save()?;
         self.directory.last = self.last;
         self.directory.wal.compact(self.last.index);
@@ -212,10 +224,10 @@ impl Receiving<'_, '_> {
     }
 }
 
-fn failed(error: &OpenError) -> Error {
-    Error::lasting(error.to_string())
+fn failed(error: &OpenError) -> ArchiveError {
+    ArchiveError::permanent(error.to_string())
 }
 
-fn refused(refused: Refused) -> Error {
-    Error::lasting(format!("the snapshot in the archive cannot be used: {refused}"))
+fn rejected(rejected: Refused) -> ArchiveError {
+    ArchiveError::permanent(format!("the snapshot in the archive cannot be used: {rejected}"))
 }

@@ -10,27 +10,27 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 
-use super::Erasure;
-use crate::{error::Error, segment::Operation};
+use super::RestoreErasure;
+use crate::{error::ArchiveError, segment::ArchivedOperation};
 
 /// The end of a log that is being rebuilt.
-pub(super) struct Entries {
+pub(super) struct LogRebuilder {
     last: LogPosition,
     state: ReplicatedState,
     /// No operation has lost its attributes, so the attributes hash has to be that of the archived cluster.
     has_all_attributes: bool,
     /// No operation was erased yet, so the running hash has to be that of the archived cluster.
     has_all_data: bool,
-    erasure: Erasure,
-    /// For the next operation.
+    erasure: RestoreErasure,
+    /// The session stamp for the next operation.
     stamp: Option<SessionStamp>,
     new: Vec<Entry>,
-    /// See [`Entries::mark`]; 0 for no operation.
+    /// See [`LogRebuilder::mark`]; 0 for no operation.
     mark: u64,
     marked: Option<(LogPosition, ReplicatedState)>,
 }
 
-impl Entries {
+impl LogRebuilder {
     /// Continues the log that ends with the entry `last`, and has this state there.
     pub(super) fn after(last: LogPosition, state: ReplicatedState, has_all_attributes: bool) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Entries {
             state,
             has_all_attributes,
             has_all_data: true,
-            erasure: Erasure::default(),
+            erasure: RestoreErasure::default(),
             stamp: None,
             new: Vec::new(),
             mark: 0,
@@ -47,12 +47,12 @@ impl Entries {
     }
 
     /// Erases these of the next operations. `has_all_data` is false if the log begins with other hashes than the archived cluster had.
-    pub(super) fn erase(&mut self, erasure: Erasure, has_all_data: bool) {
+    pub(super) fn erase(&mut self, erasure: RestoreErasure, has_all_data: bool) {
         self.erasure = erasure;
         self.has_all_data = has_all_data;
     }
 
-    /// Keeps the entry that ends with this operation, and the state after it, for [`Entries::take_marked`].
+    /// Keeps the entry that ends with this operation, and the state after it, for [`LogRebuilder::take_marked`].
     pub(super) fn mark(&mut self, operation: u64) {
         self.mark = operation;
     }
@@ -87,7 +87,7 @@ impl Entries {
     }
 
     /// Adds the progress entry after these operations. The archive does not tell which of them were parked, dropped or skipped.
-    pub(super) fn end_executed(&mut self) -> Result<(), Error> {
+    pub(super) fn end_executed(&mut self) -> Result<(), ArchiveError> {
         let executed_through = self.state.operation_index;
         let mut unknown = ParkedSet::default();
         unknown.forget_through(executed_through);
@@ -103,7 +103,7 @@ impl Entries {
     }
 
     /// Raises the feature level, unless the log has that level or a higher one.
-    pub(super) fn raise_level(&mut self, term: Term, level: FeatureLevel) -> Result<(), Error> {
+    pub(super) fn raise_level(&mut self, term: Term, level: FeatureLevel) -> Result<(), ArchiveError> {
         if self.state.feature_level >= level {
             return Ok(());
         }
@@ -111,19 +111,19 @@ impl Entries {
     }
 
     /// Raises the feature level to that of consumers unless the log has it, and replaces the consumers by those of `table`.
-    pub(super) fn set_table(&mut self, table: &Table) -> Result<(), Error> {
+    pub(super) fn set_table(&mut self, table: &Table) -> Result<(), ArchiveError> {
         let mut payloads = self.state.payloads_for_table(table).into_iter();
         payloads.try_for_each(|payload| self.push(self.last.term, payload))
     }
 
     /// Adds the next operations, which are whole submissions.
-    pub(super) fn add(&mut self, operations: &[Operation]) -> Result<(), Error> {
-        for submission in operations.split_inclusive(Operation::ends_submission) {
+    pub(super) fn add(&mut self, operations: &[ArchivedOperation]) -> Result<(), ArchiveError> {
+        for submission in operations.split_inclusive(ArchivedOperation::ends_submission) {
             let Some(last) = submission.last() else { continue };
             let term = Term(last.term);
             let position = last.position;
             if term < self.last.term {
-                return Err(Error::lasting(format!(
+                return Err(ArchiveError::permanent(format!(
                     "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",
                     position.index, self.last.term
                 )));
@@ -135,7 +135,7 @@ impl Entries {
             if last.is_output() {
                 self.raise_level(term, FeatureLevel::OUTPUTS)?;
             }
-            if submission.iter().any(Operation::has_many_headers) {
+            if submission.iter().any(ArchivedOperation::has_many_headers) {
                 self.raise_level(term, FeatureLevel::MORE_HEADERS)?;
             }
             if last.erasure().is_some() {
@@ -163,7 +163,11 @@ impl Entries {
     }
 
     /// An operation that has lost its attributes becomes an anonymous submission at the time of the previous submission.
-    fn payload(&mut self, submission: &[Operation], last: &Operation) -> Result<Payload, Error> {
+    fn payload(
+        &mut self,
+        submission: &[ArchivedOperation],
+        last: &ArchivedOperation,
+    ) -> Result<Payload, ArchiveError> {
         let session = self.stamp.take();
         if !self.state.has_attributes() {
             let (_, data) = self.erasure.content(last);
@@ -182,7 +186,7 @@ impl Entries {
         }))
     }
 
-    fn push(&mut self, term: Term, payload: Payload) -> Result<(), Error> {
+    fn push(&mut self, term: Term, payload: Payload) -> Result<(), ArchiveError> {
         let index = self.last.index + 1;
         let entry = self.state.next_entry(index, term, payload);
         let checked = self.state.check(&entry);
@@ -194,8 +198,8 @@ impl Entries {
     }
 }
 
-fn unusable(index: u64, why: &dyn std::fmt::Display) -> Error {
-    Error::lasting(format!(
+fn unusable(index: u64, why: &dyn std::fmt::Display) -> ArchiveError {
+    ArchiveError::permanent(format!(
         "cannot restore operation {index}: {why}; run 'raftctl archive verify --from URL', or choose an earlier operation"
     ))
 }

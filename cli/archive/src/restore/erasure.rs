@@ -8,7 +8,7 @@
 //! | the hashes in the snapshot before the log, if it stands for an erased operation | they are random |
 //! | errors of consumers' workers, which may quote the data | they are removed |
 //! | parked operations, sessions, results and idempotency keys | no restore of an executor without state has them |
-//! | the state of a state machine | the erasure is refused |
+//! | the state of a state machine | the erasure is rejected |
 
 use std::collections::BTreeSet;
 
@@ -16,16 +16,16 @@ use bytes::Bytes;
 use raftlog_application::attributes::Envelope;
 use raftlog_replicate_log::erasure::{STUB_DATA, stub_envelope};
 
-use super::Restore;
+use super::ArchiveRestore;
 use crate::{
     consumers,
-    error::Error,
-    segment::{Operation, Segment},
+    error::ArchiveError,
+    segment::{ArchiveSegment, ArchivedOperation},
 };
 
 /// The operations to erase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Erasure {
+pub struct RestoreErasure {
     /// All operations with one of these subjects, of which none is empty.
     pub subjects: BTreeSet<String>,
     /// The operations with these indexes.
@@ -34,23 +34,23 @@ pub struct Erasure {
 
 /// The result of an erasure's search of the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Erased {
+pub struct RestoreErasureMatches {
     /// The number of matching operations that could be restored. Each is erased, or is before the restored log.
     pub operations: u64,
     /// The subjects that match none of them. They may have had operations before those that can be restored.
     pub unmatched: Vec<String>,
     /// The hashes of the archived cluster may depend on erased data from this operation on.
     pub(super) hashes_from: u64,
-    pub(super) erasure: Erasure,
+    pub(super) erasure: RestoreErasure,
 }
 
-impl Erasure {
-    pub(super) fn matches(&self, operation: &Operation) -> bool {
+impl RestoreErasure {
+    pub(super) fn matches(&self, operation: &ArchivedOperation) -> bool {
         self.indexes.contains(&operation.position.index) || self.subjects.contains(operation.subject())
     }
 
     /// The envelope and the data with which an operation is restored.
-    pub(super) fn content(&self, operation: &Operation) -> (Envelope, Bytes) {
+    pub(super) fn content(&self, operation: &ArchivedOperation) -> (Envelope, Bytes) {
         if self.matches(operation) {
             return (stub_envelope(operation.subject()), STUB_DATA.into());
         }
@@ -59,15 +59,15 @@ impl Erasure {
     }
 }
 
-impl Restore<'_> {
-    /// Makes [`Restore::write`] erase these operations. It reads all operations that could be restored, and fails rather than erase less than
+impl ArchiveRestore<'_> {
+    /// Makes [`ArchiveRestore::write`] erase these operations. It reads all operations that could be restored, and fails rather than erase less than
     /// was asked for.
-    pub async fn erase(&mut self, erasure: Erasure) -> Result<(), Error> {
+    pub async fn erase(&mut self, erasure: RestoreErasure) -> Result<(), ArchiveError> {
         self.check_erasable(&erasure)?;
         let mut unmatched = erasure.subjects.clone();
         let mut count = 0;
         let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
-        let mut take = |segment: Segment| {
+        let mut take = |segment: ArchiveSegment| {
             for operation in segment
                 .operations
                 .iter()
@@ -77,12 +77,12 @@ impl Restore<'_> {
                 count += 1;
                 hashes_from = hashes_from.min(operation.position.index);
             }
-            Ok::<_, Error>(())
+            Ok::<_, ArchiveError>(())
         };
         self.read(self.first..=self.target.index, None, &mut take).await?;
         let knows_all_subjects = self.first == 1 && self.plain.is_empty();
         if let Some(subject) = unmatched.first().filter(|_| knows_all_subjects) {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "cannot erase the subject {subject:?}: no operation up to {} has it; give a whole subject, as 'raftctl archive read \
                  --from URL -o json' prints it",
                 self.target.index
@@ -92,7 +92,7 @@ impl Restore<'_> {
             hashes_from = 0;
         }
         self.consumers.iter_mut().for_each(consumers::clear_errors);
-        self.erased = Some(Erased {
+        self.erased = Some(RestoreErasureMatches {
             operations: count,
             unmatched: unmatched.into_iter().collect(),
             hashes_from,
@@ -101,21 +101,21 @@ impl Restore<'_> {
         Ok(())
     }
 
-    fn check_erasable(&self, erasure: &Erasure) -> Result<(), Error> {
+    fn check_erasable(&self, erasure: &RestoreErasure) -> Result<(), ArchiveError> {
         let target = self.target.index;
         if self.is_replayed() {
-            return Err(Error::lasting(
+            return Err(ArchiveError::permanent(
                 "cannot erase operations of a cluster with a state machine, whose snapshots have the data: restore it to an operation \
                  before them, or encrypt such data with keys that you can destroy",
             ));
         }
         if let Some(index) = erasure.indexes.last().filter(|index| **index > target) {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "cannot erase operation {index}: the restore ends with operation {target}; check the index, and that the archive has it"
             )));
         }
         match self.without_attributes().filter(|_| !erasure.subjects.is_empty()) {
-            Some(plain) => Err(Error::lasting(format!(
+            Some(plain) => Err(ArchiveError::permanent(format!(
                 "cannot erase by subject: the archive has no subjects of the operations from {} to {}; erase by index",
                 plain.first, plain.last
             ))),

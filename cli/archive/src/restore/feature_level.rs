@@ -2,11 +2,11 @@
 
 use raftlog_raft::feature::FeatureLevel;
 
-use super::target::{MICROS_PER_MILLISECOND, Target};
+use super::target::{MICROS_PER_MILLISECOND, RestoreTarget};
 use crate::{
     consumers::StoredConsumers,
-    error::Error,
-    level::{IMPLIED_MAX, Record, highest},
+    error::ArchiveError,
+    level::{FeatureLevelRecord, IMPLIED_MAX, highest},
 };
 
 /// The level from which a consumer may have an attempt timeout or a delay, or be paused.
@@ -14,15 +14,15 @@ const CONSUMER_FEATURES: FeatureLevel = FeatureLevel::FINE_OWNERS;
 
 /// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
 pub(super) fn at(
-    records: &[Record],
-    target: Target,
+    records: &[FeatureLevelRecord],
+    target: RestoreTarget,
     index: u64,
     of_snapshot: FeatureLevel,
-) -> Result<Option<FeatureLevel>, Error> {
+) -> Result<Option<FeatureLevel>, ArchiveError> {
     let earlier = records.iter().filter(|record| precedes(record, target, index));
     let level = highest(earlier).max(of_snapshot);
     if level > FeatureLevel::LATEST {
-        return Err(Error::lasting(format!(
+        return Err(ArchiveError::permanent(format!(
             "the cluster had feature level {level} at operation {index}, which this version does not support: use a newer raftctl"
         )));
     }
@@ -37,13 +37,13 @@ pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> 
         .then_some(CONSUMER_FEATURES)
 }
 
-/// Whether the level is known to have been raised before the target, whose last operation is `index`. In doubt the answer is no: a
-/// command can raise the level of a restored cluster, but nothing lowers it.
-fn precedes(record: &Record, target: Target, index: u64) -> bool {
+/// Whether the level is known to have been raised before the target, whose last operation is `index`. Returns false in doubt: a command can
+/// raise the level of a restored cluster, but nothing lowers it.
+fn precedes(record: &FeatureLevelRecord, target: RestoreTarget, index: u64) -> bool {
     match target {
-        Target::Last => true,
-        Target::Index(_) => record.reached.index < index,
-        Target::Time(micros) => {
+        RestoreTarget::Last => true,
+        RestoreTarget::Index(_) => record.reached.index < index,
+        RestoreTarget::Time(micros) => {
             record.reached.index < index || record.time <= micros / MICROS_PER_MILLISECOND
         }
     }

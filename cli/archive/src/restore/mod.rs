@@ -2,7 +2,7 @@
 //!
 //! The directory looks like that of a member that was recovered: its identity refers to the archived cluster, and the next start of the node
 //! appends the first entry of the new cluster. The identity is written last. Until then the directory belongs to no node, and a node that finds
-//! a log in it refuses it.
+//! a log in it rejects it.
 //!
 //! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `none`, `http`
 //! and `exec` have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the
@@ -10,7 +10,7 @@
 //!
 //! A cluster that retains all operations gets all of them. If the archive lacks the first operations, the log begins as early as possible.
 //! The newest snapshot of a state machine is stored next to that log, and the replicator decides whether to start from it.
-//! From feature level 5 on, [`Restore::write_moved`] gives that history to the replicator instead.
+//! From feature level 5 on, [`ArchiveRestore::write_moved`] gives that history to the replicator instead.
 //!
 //! The log of any cluster begins early enough for its [consumers], and for what its executor had not [delivered](delivery), as far as the
 //! archive allows.
@@ -21,7 +21,7 @@ mod entries;
 mod erasure;
 mod feature_level;
 mod history;
-mod moved;
+mod moved_history;
 mod rules;
 mod sealing;
 mod tables;
@@ -43,28 +43,28 @@ use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    consumers::{self, Exported, StoredConsumers},
-    contents::{self, Contents, Listed},
-    delivery::{self, Delivery, Executor},
-    erasures::Rules,
-    error::{Error, unless_temporary},
+    consumers::{self, ExportedConsumerTable, StoredConsumers},
+    contents::{self, ArchiveContents, ListedLogObject},
+    delivery::{self, ArchivedDeliveryState, DeliveryExecutorKind},
+    erasures::ArchiveErasureRules,
+    error::{ArchiveError, unless_temporary},
     names::{self, SnapshotName},
-    object::{ArchivePosition, Format},
+    object::{ArchiveObjectFormat, ArchivePosition},
     operations,
-    segment::Segment,
-    snapshot::{self, Manifest, Metadata, read_metadata, read_replicated_state},
-    store::Store,
-    survey::{Flaw, Survey},
+    scan::{ArchiveDefect, ArchiveScan},
+    segment::ArchiveSegment,
+    snapshot::{self, ArchivedSnapshotManifest, NodeSnapshotMetadata, read_metadata, read_replicated_state},
+    store::ArchiveStore,
 };
-use buffered::Buffered;
-use directory::{Directory, Receiving};
-use entries::Entries;
-pub use erasure::{Erased, Erasure};
-pub use rules::Undone;
-pub use tables::Doubts;
-use tables::Search;
-use target::Choice;
-pub use target::Target;
+use buffered::BufferedDisk;
+use directory::{NodeDirectoryWriter, RestoredSnapshotWriter};
+use entries::LogRebuilder;
+pub use erasure::{RestoreErasure, RestoreErasureMatches};
+pub use rules::UndoneErasureCounts;
+pub use tables::ConsumerRestoreCaveats;
+use tables::ConsumerTableSearch;
+pub use target::RestoreTarget;
+use target::RestoreTargetResolver;
 
 /// The size of the volume is known only when the directory is written. The restored log begins latest on a volume of this size.
 const SMALLEST_VOLUME: u64 = 0;
@@ -73,11 +73,11 @@ const LARGEST_VOLUME: u64 = u64::MAX;
 
 /// A restore that was prepared, and has changed nothing yet.
 #[derive(Debug)]
-pub struct Restore<'a> {
-    store: &'a Store,
-    contents: Contents,
+pub struct ArchiveRestore<'a> {
+    store: &'a ArchiveStore,
+    contents: ArchiveContents,
     /// The log of `contents`, with the lengths that its objects would have without compression.
-    uncompressed: Vec<Listed>,
+    uncompressed: Vec<ListedLogObject>,
     /// The archived cluster.
     pub cluster: u64,
     /// The last operation that is restored.
@@ -86,7 +86,7 @@ pub struct Restore<'a> {
     pub term: u64,
     /// When the archiver received it; `None` if it is known from a snapshot only.
     pub received: Option<i64>,
-    /// Its own time, if it has any.
+    /// Its log time, if it has any.
     pub time: Option<UnixMicros>,
     /// The operation that was asked for, if that is inside a submission. The target is then the last operation before that submission.
     pub rounded_from: Option<u64>,
@@ -98,27 +98,27 @@ pub struct Restore<'a> {
     pub problems: Vec<String>,
     /// The consumers of the new cluster; `None` if the archive does not show that the cluster had reached their feature level.
     pub consumers: Option<StoredConsumers>,
-    /// The limits of what the archive shows of them.
-    pub doubts: Doubts,
+    /// The ways in which these consumers may differ from those at the target.
+    pub consumer_caveats: ConsumerRestoreCaveats,
     /// The first operation that consumers need.
-    needed: u64,
+    first_needed: u64,
     /// The executor `http` or `exec`, and its delivery state; `None` for other executors.
-    pub delivery: Option<(Executor, Delivery)>,
-    /// Set by [`Restore::erase`].
-    pub erased: Option<Erased>,
+    pub delivery: Option<(DeliveryExecutorKind, ArchivedDeliveryState)>,
+    /// Set by [`ArchiveRestore::erase`].
+    pub erased: Option<RestoreErasureMatches>,
     /// The erasures of the archived cluster, also those after the target.
-    rules: Rules,
-    /// Set by [`Restore::ignore_erasures`].
-    pub undone: Option<Undone>,
+    rules: ArchiveErasureRules,
+    /// Set by [`ArchiveRestore::ignore_erasures`].
+    pub undone: Option<UndoneErasureCounts>,
     /// The first operation that can be restored.
     first: u64,
     /// Operations are restored for clients to read.
     has_history: bool,
     /// The newest snapshot up to the target, or else the first after it.
-    nearest: Archived,
+    nearest: ArchivedSnapshot,
     /// For a state machine whose whole history is restored, and begins after operation 1: the first snapshot in that history. Or the
     /// snapshot before the operations that consumers need, if `nearest` is too late for them.
-    oldest: Option<Archived>,
+    oldest: Option<ArchivedSnapshot>,
     /// The cluster retains all operations, and gets all that the archive has.
     retains_all: bool,
     /// The feature level at the target, unless operations and consumers imply it.
@@ -131,16 +131,16 @@ pub struct Restore<'a> {
 
 /// A snapshot in the archive.
 #[derive(Debug)]
-struct Archived {
+struct ArchivedSnapshot {
     name: SnapshotName,
-    manifest: Manifest,
-    metadata: Metadata,
+    manifest: ArchivedSnapshotManifest,
+    metadata: NodeSnapshotMetadata,
     state: ReplicatedState,
 }
 
 /// The point after which the restored history begins. The default is the beginning of the cluster.
 #[derive(Debug, Default)]
-struct Beginning {
+struct RestoredLogStart {
     entry: LogPosition,
     operation: OperationPosition,
     state: ReplicatedState,
@@ -148,7 +148,7 @@ struct Beginning {
 
 /// Restored operations that an archiver of an earlier version may have written without their attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WithoutAttributes {
+pub struct RangeWithoutAttributes {
     /// The first of them.
     pub first: u64,
     /// The last of them. Operations between the two may have their attributes.
@@ -159,7 +159,7 @@ pub struct WithoutAttributes {
 
 /// The identity of the restored node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoredNodeIdentity {
     /// The new cluster.
     pub cluster: ClusterId,
     /// Its only voter.
@@ -168,17 +168,21 @@ pub struct Restored {
     pub running_hash: u64,
 }
 
-impl<'a> Restore<'a> {
+impl<'a> ArchiveRestore<'a> {
     /// Finds the target, and all that is needed to restore it.
-    pub async fn prepare(store: &'a Store, cluster: u64, target: Target) -> Result<Self, Error> {
-        let survey = Survey::of(store, cluster).await?;
+    pub async fn prepare(
+        store: &'a ArchiveStore,
+        cluster: u64,
+        target: RestoreTarget,
+    ) -> Result<Self, ArchiveError> {
+        let survey = ArchiveScan::of(store, cluster).await?;
         let contents = &survey.contents;
-        let no_snapshot = || match survey.flaws.iter().find(|flaw| !flaw.is_in_log) {
-            Some(flaw) => flaw
+        let no_snapshot = || match survey.defects.iter().find(|defect| !defect.is_in_log) {
+            Some(defect) => defect
                 .error
                 .clone()
-                .advising("there is no other snapshot: put back a copy of it"),
-            None => Error::lasting(format!(
+                .with_advice("there is no other snapshot: put back a copy of it"),
+            None => ArchiveError::permanent(format!(
                 "{} has no snapshot of cluster {cluster:016x} yet, which lists its members: run 'raftctl archive --to URL --once'",
                 store.url()
             )),
@@ -186,7 +190,7 @@ impl<'a> Restore<'a> {
         if contents.snapshots.is_empty() {
             return Err(no_snapshot());
         }
-        let choice = Choice::new(store, &survey);
+        let choice = RestoreTargetResolver::new(store, &survey);
         let (asked, chain) = choice.find(target).await?;
         let index = choice.round_down(asked).await?;
         let last = choice.last();
@@ -199,21 +203,21 @@ impl<'a> Restore<'a> {
 
         let nearest = first_matching(store, contents, before().rev().chain(after)).await?;
         let nearest = nearest.ok_or_else(no_snapshot)?;
-        let mut problems = survey.flaws.iter().map(Flaw::describe).collect();
+        let mut problems = survey.defects.iter().map(ArchiveDefect::describe).collect();
         let in_snapshot = nearest.consumers(store, cluster)?;
-        let search = Search {
+        let search = ConsumerTableSearch {
             store,
             contents,
-            choice: &choice,
+            resolver: &choice,
             target,
             index,
         };
         let mut chosen = search.run(in_snapshot, &mut problems).await?;
-        let needed = chosen.first_needed();
-        let is_too_late = needed <= nearest.metadata.position.index;
+        let first_needed = chosen.first_needed();
+        let is_too_late = first_needed <= nearest.metadata.position.index;
         let mut oldest = None;
         if is_too_late && !contents.retains_all && nearest.is_of_state_machine() {
-            let earlier = before().rev().filter(|name| name.index < needed);
+            let earlier = before().rev().filter(|name| name.index < first_needed);
             oldest = unless_temporary(first_matching(store, contents, earlier).await)?
                 .ok()
                 .flatten();
@@ -239,7 +243,7 @@ impl<'a> Restore<'a> {
                 operation.position,
                 operation.term,
                 Some(operation.received),
-                operation.own_time(),
+                operation.log_time(),
             ),
             None if nearest.metadata.position.index == index => {
                 let time = Some(nearest.state.time).filter(|time| time.0 > 0);
@@ -249,17 +253,17 @@ impl<'a> Restore<'a> {
         };
         let attributes_from = survey.attributes_from();
         let mut manifests = survey.snapshots.values();
-        let below_level_3 = manifests.rfind(|(head, _)| head.format == Format::Plain);
+        let below_level_3 = manifests.rfind(|(head, _)| head.format == ArchiveObjectFormat::Plain);
         let doubtful_from =
             attributes_from.unwrap_or(below_level_3.map_or(0, |(head, _)| head.after.index) + 1);
         let mut restore = Self {
             store,
             is_after_end: asked == last
-                && matches!(target, Target::Time(at) if target::moment(time, received.unwrap_or(i64::MIN)) < at),
+                && matches!(target, RestoreTarget::Time(at) if target::effective_time(time, received.unwrap_or(i64::MIN)) < at),
             problems,
             consumers: None,
-            doubts: Doubts::default(),
-            needed,
+            consumer_caveats: ConsumerRestoreCaveats::default(),
+            first_needed,
             delivery: delivery::at(
                 contents.progress,
                 index,
@@ -267,7 +271,7 @@ impl<'a> Restore<'a> {
                 &nearest.manifest.executor,
             ),
             erased: None,
-            rules: Rules::read(store, contents).await?,
+            rules: ArchiveErasureRules::read(store, contents).await?,
             undone: None,
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
@@ -287,7 +291,7 @@ impl<'a> Restore<'a> {
             oldest,
             attributes_from,
         };
-        restore.doubts = chosen.fit(restore.history_after(), index);
+        restore.consumer_caveats = chosen.fit(restore.history_after(), index);
         let of_consumers = chosen.consumers.as_ref().and_then(feature_level::of_consumers);
         restore.level = restore.level.max(of_consumers);
         restore.consumers = chosen.consumers;
@@ -312,7 +316,7 @@ impl<'a> Restore<'a> {
     }
 
     /// The operations that are restored without their attributes.
-    pub fn without_attributes(&self) -> Option<WithoutAttributes> {
+    pub fn without_attributes(&self) -> Option<RangeWithoutAttributes> {
         // An executor without state gets a snapshot that is made of the operation before the log.
         let start = self.log_begins_after(LARGEST_VOLUME) + u64::from(self.is_replayed());
         let ranges = self
@@ -321,7 +325,7 @@ impl<'a> Restore<'a> {
             .map(|range| start.max(*range.start())..=self.target.index.min(*range.end()));
         let mut ranges = ranges.filter(|range| !range.is_empty());
         let first = ranges.next()?;
-        Some(WithoutAttributes {
+        Some(RangeWithoutAttributes {
             first: *first.start(),
             last: *ranges.next_back().unwrap_or(first).end(),
             is_certain: self.attributes_from.is_some(),
@@ -345,8 +349,8 @@ impl<'a> Restore<'a> {
 
     /// The snapshot from which the operations lead to the target: the newest, unless a state machine has to apply more, because the whole
     /// history is restored or consumers need it.
-    fn base(&self) -> Option<&Archived> {
-        let begins_early = self.retains_all || self.needed <= self.nearest.metadata.position.index;
+    fn base(&self) -> Option<&ArchivedSnapshot> {
+        let begins_early = self.retains_all || self.first_needed <= self.nearest.metadata.position.index;
         if begins_early && self.is_replayed() && (self.first == 1 || self.oldest.is_some()) {
             return self.oldest.as_ref();
         }
@@ -354,7 +358,7 @@ impl<'a> Restore<'a> {
     }
 
     /// The newest snapshot of a state machine, if the whole history is restored and begins before it.
-    fn within_log(&self) -> Option<&Archived> {
+    fn within_log(&self) -> Option<&ArchivedSnapshot> {
         let index = self.nearest.metadata.position.index;
         let is_within = self.start().index < index && index <= self.target.index;
         (self.retains_all && self.is_replayed() && is_within).then_some(&self.nearest)
@@ -367,14 +371,14 @@ impl<'a> Restore<'a> {
         node: Member,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<Restored, Error> {
+    ) -> Result<RestoredNodeIdentity, ArchiveError> {
         self.check_erasures()?;
-        let mut disk = Buffered::new(disk);
+        let mut disk = BufferedDisk::new(disk);
         if self.retains_all {
-            retain_all::remember(&mut disk).map_err(|error| Error::lasting(error.to_string()))?;
+            retain_all::remember(&mut disk).map_err(|error| ArchiveError::permanent(error.to_string()))?;
         }
-        let mut directory = Directory::create(&mut disk, MemberId::random(random))?;
-        let beginning = self.beginning(directory.volume_bytes()?, random).await?;
+        let mut directory = NodeDirectoryWriter::create(&mut disk, MemberId::random(random))?;
+        let beginning = self.log_start(directory.volume_bytes()?, random).await?;
         if let Some(base) = self.base().filter(|_| self.is_replayed()) {
             self.copy_snapshot(&mut directory, base, seen).await?;
         } else if beginning.operation.index > OperationIndex(0) {
@@ -391,7 +395,7 @@ impl<'a> Restore<'a> {
         if let Some(newest) = self.within_log() {
             entries.mark(newest.metadata.position.index);
         }
-        let mut take = |segment: Segment| {
+        let mut take = |segment: ArchiveSegment| {
             entries.add(&segment.operations)?;
             seen(segment.head.object_bytes());
             directory.append(entries.take())
@@ -409,8 +413,8 @@ impl<'a> Restore<'a> {
         Ok(restored)
     }
 
-    fn entries_after(&self, beginning: Beginning) -> Entries {
-        let mut entries = Entries::after(
+    fn entries_after(&self, beginning: RestoredLogStart) -> LogRebuilder {
+        let mut entries = LogRebuilder::after(
             beginning.entry,
             beginning.state,
             self.without_attributes().is_none(),
@@ -428,8 +432,8 @@ impl<'a> Restore<'a> {
     }
 
     /// Adds the entries that follow the last operation.
-    fn add_last_entries(&self, entries: &mut Entries) -> Result<(), Error> {
-        if self.had_level_3() {
+    fn add_last_entries(&self, entries: &mut LogRebuilder) -> Result<(), ArchiveError> {
+        if self.had_attributes() {
             entries.raise_level(Term(self.term), FeatureLevel::ATTRIBUTES)?;
         }
         if let Some(level) = self.level {
@@ -444,22 +448,22 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    fn parent(&self) -> Result<ClusterId, Error> {
+    fn parent(&self) -> Result<ClusterId, ArchiveError> {
         ClusterId::new(self.cluster)
-            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its cluster ID is 0"))
+            .ok_or_else(|| ArchiveError::permanent("the archive belongs to no cluster: its cluster ID is 0"))
     }
 
     fn identity(
         &self,
         member: MemberId,
-        entries: &Entries,
+        entries: &LogRebuilder,
         random: &mut dyn rand::Rng,
-    ) -> Result<Restored, Error> {
+    ) -> Result<RestoredNodeIdentity, ArchiveError> {
         let mut cluster = ClusterId::random(random);
-        if self.erased.is_some() || !entries.has_all_data() || self.has_other_stubs() {
+        if self.erased.is_some() || !entries.has_all_data() || self.has_other_tombstones() {
             cluster = id_after_erasure(self.parent()?, cluster);
         }
-        Ok(Restored {
+        Ok(RestoredNodeIdentity {
             cluster,
             member,
             running_hash: entries.state().running_hash,
@@ -476,7 +480,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Whether the archived cluster is known to have had feature level 3 after the target, even if no restored operation has attributes.
-    fn had_level_3(&self) -> bool {
+    fn had_attributes(&self) -> bool {
         self.attributes_from.is_some_and(|from| from <= self.target.index)
             || self.base().is_some_and(|base| base.state.has_attributes())
     }
@@ -495,43 +499,55 @@ impl<'a> Restore<'a> {
             Some(SMALLEST_VOLUME)
         };
         let latest = history::begins_after(log, self.target.index, volume_bytes);
-        let needed = match self.delivery {
-            Some((_, Delivery::Before(first))) if self.has_history => first.min(self.needed),
-            _ => self.needed,
+        let first_needed = match self.delivery {
+            Some((_, ArchivedDeliveryState::Before(first))) if self.has_history => {
+                first.min(self.first_needed)
+            }
+            _ => self.first_needed,
         };
-        if needed > self.target.index {
+        if first_needed > self.target.index {
             return latest;
         }
         // An object begins after the end of a submission.
         let earliest = history::begins_after(log, self.target.index, None);
-        let object = log.iter().rfind(|listed| listed.first <= needed);
+        let object = log.iter().rfind(|listed| listed.first <= first_needed);
         latest.min(object.map_or(0, |listed| listed.first - 1).max(earliest))
     }
 
     /// The beginning of the history on a volume of this size.
-    async fn beginning(&self, volume_bytes: u64, random: &mut dyn rand::Rng) -> Result<Beginning, Error> {
+    async fn log_start(
+        &self,
+        volume_bytes: u64,
+        random: &mut dyn rand::Rng,
+    ) -> Result<RestoredLogStart, ArchiveError> {
         if !self.is_replayed() {
             return self
                 .executed_through(self.log_begins_after(volume_bytes), random)
                 .await;
         }
-        Ok(self.base().map_or_else(Beginning::default, |base| Beginning {
-            entry: base.last_entry(),
-            operation: base.metadata.position.with_term(base.metadata.term),
-            state: base.state.clone(),
-        }))
+        Ok(self
+            .base()
+            .map_or_else(RestoredLogStart::default, |base| RestoredLogStart {
+                entry: base.last_entry(),
+                operation: base.metadata.position.with_term(base.metadata.term),
+                state: base.state.clone(),
+            }))
     }
 
     /// For an executor without state, the beginning after the submission of the operation `index`.
-    async fn executed_through(&self, index: u64, random: &mut dyn rand::Rng) -> Result<Beginning, Error> {
+    async fn executed_through(
+        &self,
+        index: u64,
+        random: &mut dyn rand::Rng,
+    ) -> Result<RestoredLogStart, ArchiveError> {
         let (mut at, term, time) = match index {
-            0 => return Ok(Beginning::default()),
+            0 => return Ok(RestoredLogStart::default()),
             _ if index == self.target.index => (self.target, self.term, self.time),
             _ => operations::of_object(self.store, &self.contents, index)
                 .await?
                 .iter()
                 .find(|operation| operation.position.index >= index && operation.ends_submission())
-                .map(|operation| (operation.position, operation.term, operation.own_time()))
+                .map(|operation| (operation.position, operation.term, operation.log_time()))
                 .ok_or_else(|| missing(self.store, &self.contents, index))?,
         };
         if self.hashes_erased_data(at.index) {
@@ -554,11 +570,11 @@ impl<'a> Restore<'a> {
         if at.attributes_hash != 0 {
             replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
             replicated_state.attributes_hash = at.attributes_hash;
-            // With too early an index, conditions are refused as too old, and never answered wrongly.
+            // With too early an index, conditions are rejected as too old, and never evaluated wrongly.
             replicated_state.attributes_from = OperationIndex(self.attributes_from.unwrap_or(1));
             replicated_state.time = time.unwrap_or_default();
         }
-        Ok(Beginning {
+        Ok(RestoredLogStart {
             entry: last,
             operation: at.with_term(term),
             state: replicated_state,
@@ -568,11 +584,11 @@ impl<'a> Restore<'a> {
     /// Writes a snapshot of an executor without state, which ends with the entry `last` and with that operation.
     async fn write_executed(
         &self,
-        directory: &mut Directory<'_>,
+        directory: &mut NodeDirectoryWriter<'_>,
         last: LogPosition,
         operation: OperationPosition,
         replicated_state: &ReplicatedState,
-    ) -> Result<(), Error> {
+    ) -> Result<(), ArchiveError> {
         // These executors have the same short state after all operations: it consists of their kind, and of parked operations,
         // which are left out.
         let state_bytes = self.nearest.metadata.state_bytes;
@@ -595,7 +611,7 @@ impl<'a> Restore<'a> {
         };
         let state_bytes = data.len() as u64;
         self.with_members(replicated_state.clone()).encode(&mut data);
-        let metadata = Metadata {
+        let metadata = NodeSnapshotMetadata {
             position: operation.into(),
             term: operation.term.0,
             state_bytes,
@@ -611,11 +627,11 @@ impl<'a> Restore<'a> {
 
     async fn copy_snapshot(
         &self,
-        directory: &mut Directory<'_>,
-        base: &Archived,
+        directory: &mut NodeDirectoryWriter<'_>,
+        base: &ArchivedSnapshot,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<(), Error> {
-        let Manifest { bytes, crc, .. } = base.manifest;
+    ) -> Result<(), ArchiveError> {
+        let ArchivedSnapshotManifest { bytes, crc, .. } = base.manifest;
         let manifest: NodeManifest =
             directory::manifest(base.last_entry(), base.metadata.encode(), bytes, crc);
         let mut receiving = directory.receive(manifest)?;
@@ -631,11 +647,11 @@ impl<'a> Restore<'a> {
     /// snapshot gets the entry `last` of its operation in that log, and the replicated `state` there. The caller completes it.
     async fn copy_newest_state<'f, 'd>(
         &self,
-        directory: &'f mut Directory<'d>,
+        directory: &'f mut NodeDirectoryWriter<'d>,
         last: LogPosition,
         state: ReplicatedState,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<Receiving<'f, 'd>, Error> {
+    ) -> Result<RestoredSnapshotWriter<'f, 'd>, ArchiveError> {
         let newest = &self.nearest;
         let state = self.with_members(state);
         let mut metadata = newest.metadata;
@@ -669,7 +685,7 @@ impl<'a> Restore<'a> {
             .map_or(ArchivePosition::default(), |base| base.metadata.position)
     }
 
-    /// Length of the objects that [`Restore::write`] reads at most.
+    /// Length of the objects that [`ArchiveRestore::write`] reads at most.
     pub fn bytes(&self) -> u64 {
         let after = self.start().index.min(self.log_begins_after(LARGEST_VOLUME));
         let log = self.contents.covering(&(after + 1..=self.target.index));
@@ -686,9 +702,9 @@ impl<'a> Restore<'a> {
         &self,
         after: u64,
         last: u64,
-        take: &mut impl FnMut(Segment) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut take = |mut segment: Segment| {
+        take: &mut impl FnMut(ArchiveSegment) -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
+        let mut take = |mut segment: ArchiveSegment| {
             segment
                 .operations
                 .retain(|operation| operation.position.index > after);
@@ -709,9 +725,9 @@ impl<'a> Restore<'a> {
         &self,
         wanted: RangeInclusive<u64>,
         last: Option<ArchivePosition>,
-        take: &mut impl FnMut(Segment) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut take = |segment: Segment| {
+        take: &mut impl FnMut(ArchiveSegment) -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
+        let mut take = |segment: ArchiveSegment| {
             self.check_rules_of(&segment)?;
             take(segment)
         };
@@ -719,9 +735,13 @@ impl<'a> Restore<'a> {
     }
 }
 
-impl Archived {
+impl ArchivedSnapshot {
     /// Its table of consumers, if it has their feature level.
-    fn consumers(&self, store: &Store, cluster: u64) -> Result<Option<Exported>, Error> {
+    fn consumers(
+        &self,
+        store: &ArchiveStore,
+        cluster: u64,
+    ) -> Result<Option<ExportedConsumerTable>, ArchiveError> {
         let corrupt = |why| {
             store.corrupt(
                 &names::manifest(cluster, self.name),
@@ -730,7 +750,7 @@ impl Archived {
         };
         let consumers = stored::decode(&self.state.table).map_err(corrupt)?;
         Ok(
-            (self.state.feature_level >= FeatureLevel::CONSUMERS).then_some(Exported {
+            (self.state.feature_level >= FeatureLevel::CONSUMERS).then_some(ExportedConsumerTable {
                 index: self.name.index,
                 revision: self.state.table_revision,
                 consumers,
@@ -750,29 +770,29 @@ impl Archived {
     }
 }
 
-fn of_snapshot(error: Error) -> Error {
-    error.advising(snapshot::REMEDY)
+fn of_snapshot(error: ArchiveError) -> ArchiveError {
+    error.with_advice(snapshot::REMEDY)
 }
 
-fn missing(store: &Store, contents: &Contents, index: u64) -> Error {
+fn missing(store: &ArchiveStore, contents: &ArchiveContents, index: u64) -> ArchiveError {
     store
         .missing(contents.cluster, contents.name_of_missing(index))
-        .advising(operations::REMEDY)
+        .with_advice(operations::REMEDY)
 }
 
 /// Reads the first of these snapshots that belongs to the archived operations.
 async fn first_matching(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     names: impl Iterator<Item = &SnapshotName>,
-) -> Result<Option<Archived>, Error> {
+) -> Result<Option<ArchivedSnapshot>, ArchiveError> {
     let cluster = contents.cluster;
     for &name in names {
         let (manifest, metadata) = read_metadata(store, cluster, name).await.map_err(of_snapshot)?;
         if snapshot::matches_log(store, contents, metadata.position).await? {
             let state = read_replicated_state(store, cluster, name, &manifest, metadata).await;
             let state = state.map_err(of_snapshot)?;
-            return Ok(Some(Archived {
+            return Ok(Some(ArchivedSnapshot {
                 name,
                 manifest,
                 metadata,

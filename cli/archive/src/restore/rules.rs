@@ -1,33 +1,33 @@
-//! Makes a restore obey the [erasures](crate::erasures) of the archived cluster, or undo some of them.
+//! Makes a restore enforce the [erasures](crate::erasures) of the archived cluster, or undo some of them.
 
 use std::collections::BTreeSet;
 
 use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
 use raftlog_replicate_log::erasure::Mask;
 
-use super::Restore;
+use super::ArchiveRestore;
 use crate::{
     consumers,
-    erasures::{Erasures, Rules},
-    error::Error,
+    erasures::{ArchiveErasureRules, ErasuresByIndex},
+    error::ArchiveError,
     operations,
-    segment::{Operation, Segment},
+    segment::{ArchiveSegment, ArchivedOperation},
 };
 
 /// The operations up to the target that ignored erasures had selected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Undone {
+pub struct UndoneErasureCounts {
     /// The number of those that get their data back.
     pub restored: u64,
-    /// The number of those that stay stubs, because the archive has nothing else.
+    /// The number of those that stay tombstones, because the archive has nothing else.
     pub lost: u64,
-    /// The number of those that stay stubs, because another erasure selects them too.
+    /// The number of those that stay tombstones, because another erasure selects them too.
     pub still_erased: u64,
 }
 
-impl Restore<'_> {
+impl ArchiveRestore<'_> {
     pub(super) fn fit_to_erasures(&mut self) {
-        let Some(first) = self.rules.obeyed.keys().next() else {
+        let Some(first) = self.rules.enforced.keys().next() else {
             return;
         };
         // An archiver of version 0.3.0 does not record the level.
@@ -38,30 +38,30 @@ impl Restore<'_> {
     }
 
     /// The indexes of the erasures that select restored operations.
-    pub fn obeyed_erasures(&self) -> impl Iterator<Item = u64> {
-        let all = self.rules.obeyed.iter();
+    pub fn enforced_erasures(&self) -> impl Iterator<Item = u64> {
+        let all = self.rules.enforced.iter();
         all.filter(|(_, it)| it.from <= it.through.min(self.target.index))
             .map(|(index, _)| *index)
     }
 
-    /// Whether the restored operations have other stubs than the archived cluster had at the target.
-    pub fn has_other_stubs(&self) -> bool {
-        self.undone.is_some() || self.obeyed_erasures().any(|index| index > self.target.index)
+    /// Whether the restored operations have other tombstones than the archived cluster had at the target.
+    pub fn has_other_tombstones(&self) -> bool {
+        self.undone.is_some() || self.enforced_erasures().any(|index| index > self.target.index)
     }
 
     /// Brings back the data of the erasures with these indexes. It reads their operations, to count them.
-    pub async fn ignore_erasures(&mut self, indexes: BTreeSet<u64>) -> Result<(), Error> {
-        let mut obeyed = self.rules.obeyed.clone();
-        let mut ignored = Erasures::new();
+    pub async fn ignore_erasures(&mut self, indexes: BTreeSet<u64>) -> Result<(), ArchiveError> {
+        let mut obeyed = self.rules.enforced.clone();
+        let mut ignored = ErasuresByIndex::new();
         for &index in &indexes {
-            let refusal = |why| {
-                Error::lasting(format!(
+            let rejection = |why| {
+                ArchiveError::permanent(format!(
                     "cannot ignore erasure {index} in {}: {why}",
                     self.store.url()
                 ))
             };
             if self.contents.rules.applied.contains(&index) {
-                return Err(refusal(
+                return Err(rejection(
                     "its data are gone, because --erase-after has passed; restore an older copy of the archive",
                 ));
             }
@@ -71,18 +71,18 @@ impl Restore<'_> {
                 erasure = operations
                     .iter()
                     .find(|it| it.position.index == index)
-                    .and_then(Operation::erasure);
+                    .and_then(ArchivedOperation::erasure);
             }
             let unknown =
                 "there is none with that index; give the index of an operation with the subject $erase";
-            ignored.insert(index, erasure.ok_or_else(|| refusal(unknown))?);
+            ignored.insert(index, erasure.ok_or_else(|| rejection(unknown))?);
         }
-        self.rules = Rules::new(obeyed, indexes);
+        self.rules = ArchiveErasureRules::new(obeyed, indexes);
         self.undone = Some(self.count_undone(&ignored).await?);
         Ok(())
     }
 
-    async fn count_undone(&self, ignored: &Erasures) -> Result<Undone, Error> {
+    async fn count_undone(&self, ignored: &ErasuresByIndex) -> Result<UndoneErasureCounts, ArchiveError> {
         let mask: Mask = ignored.values().collect();
         let first = ignored
             .values()
@@ -91,8 +91,8 @@ impl Restore<'_> {
             .unwrap_or(1)
             .max(self.first);
         let last = mask.through().0.min(self.target.index);
-        let mut undone = Undone::default();
-        let mut take = |segment: Segment| {
+        let mut undone = UndoneErasureCounts::default();
+        let mut take = |segment: ArchiveSegment| {
             for operation in &segment.operations {
                 let index = operation.position.index;
                 let subject = operation.subject();
@@ -116,10 +116,10 @@ impl Restore<'_> {
     }
 
     /// Fails if the state of a state machine would bring erased data back.
-    pub fn check_erasures(&self) -> Result<(), Error> {
-        match self.obeyed_erasures().next().filter(|_| self.is_replayed()) {
+    pub fn check_erasures(&self) -> Result<(), ArchiveError> {
+        match self.enforced_erasures().next().filter(|_| self.is_replayed()) {
             None => Ok(()),
-            Some(index) => Err(Error::lasting(format!(
+            Some(index) => Err(ArchiveError::permanent(format!(
                 "cannot restore a state machine, because erasure {index} has erased operations that it applies: choose a target at which \
                  the executor was none, or give --ignore-erasure {index}"
             ))),
@@ -127,17 +127,17 @@ impl Restore<'_> {
     }
 
     /// Fails at an erasure whose rule was lost. Its operations were passed on with their data.
-    pub(super) fn check_rules_of(&self, segment: &Segment) -> Result<(), Error> {
+    pub(super) fn check_rules_of(&self, segment: &ArchiveSegment) -> Result<(), ArchiveError> {
         let erasures = segment.operations.iter().filter(|it| it.erasure().is_some());
         let is_obeyed = |index: &u64| {
-            self.rules.obeyed.contains_key(index) || self.contents.rules.applied.contains(index)
+            self.rules.enforced.contains_key(index) || self.contents.rules.applied.contains(index)
         };
         match erasures
             .map(|it| it.position.index)
             .find(|index| !is_obeyed(index))
         {
             None => Ok(()),
-            Some(index) => Err(Error::lasting(format!(
+            Some(index) => Err(ArchiveError::permanent(format!(
                 "the rule of erasure {index} is missing in {}: put back a copy of it, or give --ignore-erasure {index} and erase again in \
                  the new cluster",
                 self.store.url()

@@ -10,20 +10,20 @@ use raftlog_replicate_log::{Operation, OperationPosition};
 use raftlog_storage::Disk;
 
 use crate::{
-    error::Error,
-    segment::{Segment, compressed::StoredBlock},
+    error::ArchiveError,
+    segment::{ArchiveSegment, compressed::StoredBlock},
 };
 
 /// Shorter blocks, which the archive of a quiet cluster has, take less space if they are compressed again together.
 const COPIED_BYTES_MIN: usize = 16 << 10;
 
 /// The directory of a replicator that is being written.
-pub(super) struct Sealing<'a> {
+pub(super) struct RestoredChunkWriter<'a> {
     disk: &'a mut dyn Disk,
     writer: DirectoryWriter,
 }
 
-impl<'a> Sealing<'a> {
+impl<'a> RestoredChunkWriter<'a> {
     /// For an empty directory with the ID `owner`, whose history begins after `base`.
     pub(super) fn new(disk: &'a mut dyn Disk, owner: MemberId, base: OperationPosition) -> Self {
         let writer = DirectoryWriter::new(owner, base);
@@ -36,7 +36,11 @@ impl<'a> Sealing<'a> {
     }
 
     /// Adds the operations of the next entries, which were made of this segment.
-    pub(super) fn add_entries(&mut self, entries: &[Entry], segment: &Segment) -> Result<(), Error> {
+    pub(super) fn add_entries(
+        &mut self,
+        entries: &[Entry],
+        segment: &ArchiveSegment,
+    ) -> Result<(), ArchiveError> {
         let mut operations = Vec::with_capacity(segment.operations.len());
         for entry in entries {
             Operation::extend_from(&mut operations, entry);
@@ -48,12 +52,12 @@ impl<'a> Sealing<'a> {
     }
 
     /// Adds the operations of a segment as they are.
-    pub(super) fn add_segment(&mut self, segment: Segment) -> Result<(), Error> {
+    pub(super) fn add_segment(&mut self, segment: ArchiveSegment) -> Result<(), ArchiveError> {
         let operations: Vec<_> = segment.operations.into_iter().map(Operation::from).collect();
         self.add(&operations, &segment.blocks)
     }
 
-    fn add(&mut self, mut rest: &[Operation], blocks: &[StoredBlock]) -> Result<(), Error> {
+    fn add(&mut self, mut rest: &[Operation], blocks: &[StoredBlock]) -> Result<(), ArchiveError> {
         for StoredBlock { block, stored } in blocks {
             let count = rest.partition_point(|operation| operation.index <= block.last.index);
             let (own, later) = rest.split_at(count);
@@ -69,7 +73,7 @@ impl<'a> Sealing<'a> {
         self.compress(rest)
     }
 
-    fn compress(&mut self, operations: &[Operation]) -> Result<(), Error> {
+    fn compress(&mut self, operations: &[Operation]) -> Result<(), ArchiveError> {
         for operation in operations {
             self.writer.push(self.disk, operation.clone())?;
         }
@@ -82,13 +86,13 @@ impl<'a> Sealing<'a> {
     }
 
     /// Completes the directory for the replicator of that node.
-    pub(super) fn finish(self, node: NodeNumber, cluster: ClusterId) -> Result<(), Error> {
+    pub(super) fn finish(self, node: NodeNumber, cluster: ClusterId) -> Result<(), ArchiveError> {
         Ok(self.writer.finish(self.disk, node, cluster)?)
     }
 }
 
-impl From<OfflineError> for Error {
+impl From<OfflineError> for ArchiveError {
     fn from(error: OfflineError) -> Self {
-        Self::lasting(error.to_string())
+        Self::permanent(error.to_string())
     }
 }

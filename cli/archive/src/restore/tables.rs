@@ -1,8 +1,8 @@
 //! Chooses the consumers of a restore. They may repeat operations, and skip none that were pending at the target.
 //!
-//! They are those of the last table before the target. The next table may have changes from both sides of the target, unless its sighting
-//! shows that all are later. So its progress never counts. If it has a consumer that is new or was reset, that may have happened before the
-//! target, and the consumer goes back to its start.
+//! They are those of the last table before the target. The next table may have changes from both sides of the target, unless its time
+//! record shows that all are later. So its progress never counts. If it has a consumer that is new or was reset, that may have happened
+//! before the target, and the consumer goes back to its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,32 +12,32 @@ use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_raft::ids::OperationIndex;
 
-use super::target::{Choice, MICROS_PER_MILLISECOND, Target};
+use super::target::{MICROS_PER_MILLISECOND, RestoreTarget, RestoreTargetResolver};
 use crate::{
-    consumers::{self, Exported, StoredConsumers},
-    contents::Contents,
-    error::Error,
-    store::Store,
+    consumers::{self, ExportedConsumerTable, StoredConsumers},
+    contents::ArchiveContents,
+    error::ArchiveError,
+    store::ArchiveStore,
 };
 
 /// The search for the consumers at a target.
-pub(super) struct Search<'a> {
-    pub(super) store: &'a Store,
-    pub(super) contents: &'a Contents,
-    pub(super) choice: &'a Choice<'a>,
-    pub(super) target: Target,
+pub(super) struct ConsumerTableSearch<'a> {
+    pub(super) store: &'a ArchiveStore,
+    pub(super) contents: &'a ArchiveContents,
+    pub(super) resolver: &'a RestoreTargetResolver<'a>,
+    pub(super) target: RestoreTarget,
     /// The last operation that is restored.
     pub(super) index: u64,
 }
 
-/// The result of a [`Search`].
+/// The result of a [`ConsumerTableSearch`].
 #[derive(Debug, Default)]
-pub(super) struct Chosen {
+pub(super) struct RestoredConsumers {
     /// `None` if the archive shows no table.
     pub(super) consumers: Option<StoredConsumers>,
-    /// See [`Doubts::lacks_tables`].
+    /// See [`ConsumerRestoreCaveats::lacks_tables`].
     lacks_tables: bool,
-    /// See [`Doubts::other_filters`].
+    /// See [`ConsumerRestoreCaveats::other_filters`].
     other_filters: BTreeSet<Arc<str>>,
     /// The positions to which consumers go back, because the archive does not show their progress.
     rewinds: BTreeMap<Arc<str>, u64>,
@@ -49,7 +49,7 @@ pub(super) struct Chosen {
 
 /// The ways in which restored consumers may differ from those at the target, apart from a few repeats.
 #[derive(Debug, Default)]
-pub struct Doubts {
+pub struct ConsumerRestoreCaveats {
     /// The consumers that go back to their start, because the archive does not show their progress.
     pub rewound: Vec<Arc<str>>,
     /// The consumers whose filter has changed around the target. They have the earlier filter.
@@ -58,20 +58,22 @@ pub struct Doubts {
     pub lacks_tables: bool,
 }
 
-impl Search<'_> {
+impl ConsumerTableSearch<'_> {
     /// `snapshot` is the table of the nearest snapshot. A table that cannot be read adds a line to `problems`, and its neighbour takes its
     /// place.
     pub(super) async fn run(
         &self,
-        mut snapshot: Option<Exported>,
+        mut snapshot: Option<ExportedConsumerTable>,
         problems: &mut Vec<String>,
-    ) -> Result<Chosen, Error> {
+    ) -> Result<RestoredConsumers, ArchiveError> {
         let Self { store, contents, .. } = *self;
         let (earlier, later) = match self.target {
-            Target::Last => consumers::split(contents, self.index.saturating_add(1), None),
-            Target::Index(_) | Target::Time(_) => consumers::split(contents, self.index, self.time()),
+            RestoreTarget::Last => consumers::split(contents, self.index.saturating_add(1), None),
+            RestoreTarget::Index(_) | RestoreTarget::Time(_) => {
+                consumers::split(contents, self.index, self.time())
+            }
         };
-        let mut chosen = Chosen::default();
+        let mut chosen = RestoredConsumers::default();
         let last =
             consumers::first_intact(store, contents.cluster, &mut earlier.iter().rev(), problems).await?;
         if let Some((name, consumers)) = last {
@@ -85,11 +87,11 @@ impl Search<'_> {
                 consumers::first_intact(store, contents.cluster, &mut later, problems).await?
         {
             if let Some(table) =
-                snapshot.take_if(|table| table.index < name.index && !self.is_doubtful(table))
+                snapshot.take_if(|table| table.index < name.index && !self.may_be_after_target(table))
             {
-                self.take(table, &mut chosen).await?;
+                self.merge(table, &mut chosen).await?;
             }
-            let previous = contents.sightings.get(&name).map(|sighting| sighting.previous);
+            let previous = contents.time_records.get(&name).map(|sighting| sighting.previous);
             let mut unchanged_until = 0;
             if let Some(previous) = previous.filter(|previous| previous.revision == chosen.revision) {
                 chosen.unchanged_through = chosen.unchanged_through.max(previous.index);
@@ -97,9 +99,9 @@ impl Search<'_> {
             }
             let is_later = match self.target {
                 // A restore to the last operation follows the loss of a cluster, and wants its newest consumers.
-                Target::Last => false,
-                Target::Index(_) => name.index > self.index,
-                Target::Time(_) => {
+                RestoreTarget::Last => false,
+                RestoreTarget::Index(_) => name.index > self.index,
+                RestoreTarget::Time(_) => {
                     Some(unchanged_until) > self.time() || chosen.unchanged_through > self.index
                 }
             };
@@ -107,45 +109,49 @@ impl Search<'_> {
                 chosen.consumers.get_or_insert_default();
                 return Ok(chosen);
             }
-            let table = Exported {
+            let table = ExportedConsumerTable {
                 index: name.index,
                 revision: name.revision,
                 consumers,
             };
-            chosen.lacks_tables |= self.is_doubtful(&table)
+            chosen.lacks_tables |= self.may_be_after_target(&table)
                 && previous.is_some_and(|previous| previous.revision > chosen.revision);
-            self.take(table, &mut chosen).await?;
+            self.merge(table, &mut chosen).await?;
         }
         if let Some(table) = snapshot.filter(|_| chosen.unchanged_through <= self.index) {
-            self.take(table, &mut chosen).await?;
+            self.merge(table, &mut chosen).await?;
         }
         Ok(chosen)
     }
 
-    /// The time of the target in milliseconds, if it is one.
+    /// The target in milliseconds, if it is a time.
     fn time(&self) -> Option<i64> {
         match self.target {
-            Target::Time(micros) => Some(micros / MICROS_PER_MILLISECOND),
-            Target::Last | Target::Index(_) => None,
+            RestoreTarget::Time(micros) => Some(micros / MICROS_PER_MILLISECOND),
+            RestoreTarget::Last | RestoreTarget::Index(_) => None,
         }
     }
 
     /// Whether the index of a table allows that it has changes from after the target.
-    fn is_doubtful(&self, table: &Exported) -> bool {
+    fn may_be_after_target(&self, table: &ExportedConsumerTable) -> bool {
         table.index > self.index || (table.index == self.index && self.time().is_some())
     }
 
     /// Takes the next table into account.
-    async fn take(&self, table: Exported, chosen: &mut Chosen) -> Result<(), Error> {
+    async fn merge(
+        &self,
+        table: ExportedConsumerTable,
+        chosen: &mut RestoredConsumers,
+    ) -> Result<(), ArchiveError> {
         if chosen.consumers.is_some() && table.revision <= chosen.revision {
             chosen.unchanged_through = chosen.unchanged_through.max(table.index);
             return Ok(());
         }
-        let Exported { index, revision, .. } = table;
-        if self.is_doubtful(&table) {
-            self.take_starts(table.consumers, chosen).await?;
-        } else if index == self.index && self.target != Target::Last {
-            chosen.take_all_but_resets(table.consumers);
+        let ExportedConsumerTable { index, revision, .. } = table;
+        if self.may_be_after_target(&table) {
+            self.merge_starts(table.consumers, chosen).await?;
+        } else if index == self.index && self.target != RestoreTarget::Last {
+            chosen.merge_all_but_resets(table.consumers);
         } else {
             chosen.consumers = Some(table.consumers);
         }
@@ -155,7 +161,11 @@ impl Search<'_> {
     }
 
     /// Takes the consumers that are new or were reset, without their progress.
-    async fn take_starts(&self, table: StoredConsumers, chosen: &mut Chosen) -> Result<(), Error> {
+    async fn merge_starts(
+        &self,
+        table: StoredConsumers,
+        chosen: &mut RestoredConsumers,
+    ) -> Result<(), ArchiveError> {
         let all = chosen.consumers.get_or_insert_default();
         for (name, later) in table {
             if all
@@ -173,7 +183,7 @@ impl Search<'_> {
             let before_start = match later.settings.start() {
                 Some(At::New(_)) => chosen.unchanged_through,
                 Some(At::Index(index)) => index.saturating_sub(1),
-                Some(At::TimeMicros(time)) => self.choice.last_before(time).await?,
+                Some(At::TimeMicros(time)) => self.resolver.last_before(time).await?,
                 Some(At::First(_)) | None => 0,
             };
             // The table has only the last start, which may have replaced an earlier one.
@@ -188,10 +198,10 @@ impl Search<'_> {
     }
 }
 
-impl Chosen {
+impl RestoredConsumers {
     /// Takes a table from between the target and the next operation. A reset skips nothing, because it may be the mistake that the restore
     /// is to undo.
-    fn take_all_but_resets(&mut self, mut table: StoredConsumers) {
+    fn merge_all_but_resets(&mut self, mut table: StoredConsumers) {
         for (name, mut known) in self.consumers.take().unwrap_or_default() {
             if let Some(later) = table
                 .get_mut(&name)
@@ -216,7 +226,7 @@ impl Chosen {
     }
 
     /// Fits the consumers to a restored log with the operations after `after` up to `last`.
-    pub(super) fn fit(&mut self, after: u64, last: u64) -> Doubts {
+    pub(super) fn fit(&mut self, after: u64, last: u64) -> ConsumerRestoreCaveats {
         let mut rewound = Vec::new();
         for (name, consumer) in self.consumers.iter_mut().flatten() {
             // The table may be that of a snapshot, which is archived as the node has written it.
@@ -232,7 +242,7 @@ impl Chosen {
                 rewound.push(Arc::clone(name));
             }
         }
-        Doubts {
+        ConsumerRestoreCaveats {
             rewound,
             other_filters: self.other_filters.clone(),
             lacks_tables: self.lacks_tables,

@@ -10,9 +10,10 @@ use prost::encoding::encode_varint;
 use raftlog_chunk::{Block, ChunkBuilder, Damage, record::get_number};
 use raftlog_replicate_log::OperationPosition;
 
-use super::{Operation, Segment, unzigzag, zigzag};
+use super::{ArchiveSegment, ArchivedOperation, unzigzag, zigzag};
 use crate::object::{
-    DecodeError, Encoding, Format, Head, OBJECT_BYTES_MAX, OPERATION_OVERHEAD, SEGMENT_BYTES,
+    ArchiveObjectFormat, ArchiveObjectHead, OBJECT_BYTES_MAX, OPERATION_OVERHEAD, ObjectDecodeError,
+    SEGMENT_BYTES, SegmentEncoding,
 };
 
 /// No segment has more operations. With [`OBJECT_BYTES_MAX`] for its expanded blocks, this limits the memory of a reader.
@@ -26,20 +27,20 @@ pub(crate) struct StoredBlock {
 }
 
 /// A body that is within the limits, and is not expanded yet.
-struct Body {
+struct CompressedSegmentBody {
     /// A time for each operation in the blocks.
     received: Vec<i64>,
     blocks: Vec<StoredBlock>,
 }
 
 /// The compressed form of the segment with that head. `None` if a reader would not get these operations back.
-pub(super) fn encode(uncompressed: &Head, operations: &[Operation]) -> Option<Vec<u8>> {
+pub(super) fn encode(uncompressed: &ArchiveObjectHead, operations: &[ArchivedOperation]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     put_times(operations, &mut body);
     let before = uncompressed.before.with_term(operations.first()?.term);
     put_chunks(uncompressed.cluster, before, operations, &mut body).ok()?;
-    let head = Head {
-        encoding: Encoding::Compressed {
+    let head = ArchiveObjectHead {
+        encoding: SegmentEncoding::Compressed {
             uncompressed_bytes: uncompressed.object_bytes().try_into().ok()?,
         },
         body_bytes: body.len() as u64,
@@ -50,7 +51,7 @@ pub(super) fn encode(uncompressed: &Head, operations: &[Operation]) -> Option<Ve
     split(&head, body.into()).is_ok().then_some(object)
 }
 
-fn put_times(operations: &[Operation], out: &mut Vec<u8>) {
+fn put_times(operations: &[ArchivedOperation], out: &mut Vec<u8>) {
     let mut previous = 0;
     for run in operations.chunk_by(|one, next| one.received == next.received) {
         let time = run.first().map_or(previous, |first| first.received);
@@ -63,7 +64,7 @@ fn put_times(operations: &[Operation], out: &mut Vec<u8>) {
 fn put_chunks(
     cluster: u64,
     before: OperationPosition,
-    operations: &[Operation],
+    operations: &[ArchivedOperation],
     out: &mut Vec<u8>,
 ) -> Result<(), Damage> {
     let mut builder = ChunkBuilder::after(before);
@@ -80,17 +81,17 @@ fn put_chunks(
 }
 
 /// Expands a body.
-pub(super) fn expand(head: &Head, body: Bytes) -> Result<Segment, DecodeError> {
-    let Body { received, blocks } = split(head, body)?;
+pub(super) fn expand(head: &ArchiveObjectHead, body: Bytes) -> Result<ArchiveSegment, ObjectDecodeError> {
+    let CompressedSegmentBody { received, blocks } = split(head, body)?;
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
     for StoredBlock { block, stored } in &blocks {
         for (operation, received) in block.expand(stored.clone())?.zip(&mut times) {
             let operation = operation?;
-            if operation.attributes.is_some() != (head.format == Format::Attributes) {
+            if operation.attributes.is_some() != (head.format == ArchiveObjectFormat::Attributes) {
                 return Err(corrupt("an operation has another format than its head"));
             }
-            operations.push(Operation {
+            operations.push(ArchivedOperation {
                 position: operation.position().into(),
                 term: operation.term.0,
                 received,
@@ -100,14 +101,14 @@ pub(super) fn expand(head: &Head, body: Bytes) -> Result<Segment, DecodeError> {
             });
         }
     }
-    Ok(Segment {
+    Ok(ArchiveSegment {
         head: *head,
         operations,
         blocks,
     })
 }
 
-fn split(head: &Head, mut body: Bytes) -> Result<Body, DecodeError> {
+fn split(head: &ArchiveObjectHead, mut body: Bytes) -> Result<CompressedSegmentBody, ObjectDecodeError> {
     let count = usize::try_from(head.after.index.saturating_sub(head.before.index)).unwrap_or(usize::MAX);
     if count > OPERATIONS_MAX {
         return Err(corrupt("it has more operations than any segment"));
@@ -134,7 +135,7 @@ fn split(head: &Head, mut body: Bytes) -> Result<Body, DecodeError> {
     if expanded_bytes > OBJECT_BYTES_MAX {
         return Err(corrupt("it expands to more bytes than any segment"));
     }
-    Ok(Body { received, blocks })
+    Ok(CompressedSegmentBody { received, blocks })
 }
 
 fn get_times(from: &mut Bytes, count: usize) -> Option<Vec<i64>> {
@@ -151,11 +152,11 @@ fn get_times(from: &mut Bytes, count: usize) -> Option<Vec<i64>> {
     Some(times)
 }
 
-fn corrupt(why: &str) -> DecodeError {
-    DecodeError::Corrupt(why.to_owned())
+fn corrupt(why: &str) -> ObjectDecodeError {
+    ObjectDecodeError::Corrupt(why.to_owned())
 }
 
-impl From<Damage> for DecodeError {
+impl From<Damage> for ObjectDecodeError {
     fn from(damage: Damage) -> Self {
         Self::Corrupt(format!("one of its chunks cannot be read, because {damage}"))
     }
@@ -169,20 +170,20 @@ mod tests {
     use crate::object::ArchivePosition;
     use crate::segment::{self, tests::with_data};
 
-    fn written(operations: &[Operation]) -> (Head, Bytes) {
+    fn written(operations: &[ArchivedOperation]) -> (ArchiveObjectHead, Bytes) {
         let object = segment::encode_compressed(4, ArchivePosition::default(), operations);
-        Head::split(&object.unwrap().into()).unwrap()
+        ArchiveObjectHead::split(&object.unwrap().into()).unwrap()
     }
 
-    fn repeated(count: u64, bytes: usize) -> Vec<Operation> {
+    fn repeated(count: u64, bytes: usize) -> Vec<ArchivedOperation> {
         with_data(count, |_| vec![b'x'; bytes])
     }
 
     #[test]
     fn a_segment_is_compressed_only_if_that_makes_it_shorter() {
         let plain = segment::tests::operations(ArchivePosition::default(), 500, 0);
-        assert_eq!(written(&plain).0.encoding, Encoding::Basic);
-        assert_eq!(written(&repeated(1, 100)).0.encoding, Encoding::Basic);
+        assert_eq!(written(&plain).0.encoding, SegmentEncoding::Basic);
+        assert_eq!(written(&repeated(1, 100)).0.encoding, SegmentEncoding::Basic);
 
         let mut operations = repeated(500, 200);
         for (operation, time) in operations.iter_mut().zip([i64::MIN, i64::MAX, 7, 7, -1]) {
@@ -201,7 +202,7 @@ mod tests {
         StdRng::seed_from_u64(1).fill_bytes(&mut noise[10_000..]);
         let operations = with_data(9, |_| noise.clone());
         let (head, body) = written(&operations);
-        assert_ne!(head.encoding, Encoding::Basic);
+        assert_ne!(head.encoding, SegmentEncoding::Basic);
         assert!(body.len() > raftlog_chunk::CHUNK_BYTES_MAX);
         assert!(segment::decode(&head, body) == Ok(operations));
     }
@@ -210,7 +211,7 @@ mod tests {
     fn a_changed_body_never_gives_other_operations() {
         let operations = repeated(12, 100);
         let (head, body) = written(&operations);
-        assert_ne!(head.encoding, Encoding::Basic);
+        assert_ne!(head.encoding, SegmentEncoding::Basic);
         for at in 0..body.len() {
             assert!(segment::decode(&head, body.slice(..at)).is_err(), "cut at {at}");
             let mut changed = body.to_vec();
@@ -224,14 +225,14 @@ mod tests {
             }
         }
         assert!(segment::decode(&head, written(&repeated(12, 101)).1).is_err());
-        assert!(segment::decode(&Head { cluster: 5, ..head }, body).is_err());
+        assert!(segment::decode(&ArchiveObjectHead { cluster: 5, ..head }, body).is_err());
     }
 
     #[test]
     fn a_short_object_cannot_take_much_memory() {
         let operations = repeated(17, 1 << 20);
         let (head, _) = written(&operations);
-        assert_eq!(head.encoding, Encoding::Basic);
+        assert_eq!(head.encoding, SegmentEncoding::Basic);
         let mut body = Vec::new();
         put_times(&operations, &mut body);
         put_chunks(4, OperationPosition::default(), &operations, &mut body).unwrap();
@@ -242,7 +243,7 @@ mod tests {
                 "it has more operations than any segment",
             ),
         ] {
-            let read = expand(&Head { after, ..head }, body.clone().into());
+            let read = expand(&ArchiveObjectHead { after, ..head }, body.clone().into());
             assert_eq!(read.err(), Some(corrupt(why)));
         }
     }

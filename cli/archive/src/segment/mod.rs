@@ -6,7 +6,7 @@
 //!
 //! In the format with attributes, the fields of a [record](raftlog_chunk::record) from the time to the envelope precede the length of the
 //! data. Such a segment ends at the end of a submission. From feature level 5 on, it is [compressed] if that makes it shorter. A segment
-//! with stubs always is, because only chunks store their hashes.
+//! with tombstones always is, because only chunks store their hashes.
 
 pub mod compressed;
 
@@ -23,8 +23,11 @@ use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    error::Error,
-    object::{ArchivePosition, DecodeError, Encoding, Format, Head, Kind, Times},
+    error::ArchiveError,
+    object::{
+        ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ObjectDecodeError,
+        ReceivedTimeRange, SegmentEncoding,
+    },
 };
 
 /// Space for the numbers of a usual operation.
@@ -32,16 +35,16 @@ const NUMBERS_BYTES: usize = 12;
 
 /// An object of the log that was read and checked.
 #[derive(Debug)]
-pub(crate) struct Segment {
-    pub(crate) head: Head,
-    pub(crate) operations: Vec<Operation>,
+pub(crate) struct ArchiveSegment {
+    pub(crate) head: ArchiveObjectHead,
+    pub(crate) operations: Vec<ArchivedOperation>,
     /// All blocks of a compressed object, also if `operations` are only a part of it.
     pub(crate) blocks: Vec<compressed::StoredBlock>,
 }
 
 /// A committed operation, and when the archiver received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operation {
+pub struct ArchivedOperation {
     /// Its index, and the hashes up to it.
     pub position: ArchivePosition,
     /// The term in which it was appended.
@@ -52,16 +55,16 @@ pub struct Operation {
     pub data: Bytes,
     /// `None` before feature level 3, and in plain segments. Their hash is that in `position`.
     pub attributes: Option<Attributes>,
-    /// It is a stub, and has the hashes of the erased operation.
+    /// It is a tombstone, and has the hashes of the erased operation.
     pub is_erased: bool,
 }
 
-impl Operation {
+impl ArchivedOperation {
     /// An operation that a replicator has sent at the time `received`. Its hashes are not checked yet.
-    pub fn from_logged(logged: LoggedOperation, received: i64) -> Result<Self, Error> {
+    pub fn from_logged(logged: LoggedOperation, received: i64) -> Result<Self, ArchiveError> {
         let index = logged.index;
         let invalid = |why: &dyn std::fmt::Display| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "a replicator has sent operation {index} with invalid attributes ({why}): use the raftctl of its version"
             ))
         };
@@ -99,7 +102,7 @@ impl Operation {
         self.attributes.as_ref().map_or("", |own| own.envelope.subject())
     }
 
-    /// The erasure that it is, if any.
+    /// The erasure, if this is an `$erase` operation.
     pub(crate) fn erasure(&self) -> Option<Erasure> {
         if !self.attributes.as_ref()?.envelope.has_subject(ERASE_SUBJECT) {
             return None;
@@ -107,7 +110,7 @@ impl Operation {
         Erasure::decode(OperationIndex(self.position.index), &self.data)
     }
 
-    /// Turns it into a stub.
+    /// Turns it into a tombstone.
     pub(crate) fn erase(&mut self) {
         make_stub(&mut self.data, self.attributes.as_mut());
         self.is_erased = true;
@@ -133,7 +136,7 @@ impl Operation {
     }
 
     /// The time that the leader gave it.
-    pub fn own_time(&self) -> Option<UnixMicros> {
+    pub fn log_time(&self) -> Option<UnixMicros> {
         let time = self.attributes.as_ref().map(|own| own.time);
         time.filter(|time| time.0 > 0)
     }
@@ -143,12 +146,12 @@ impl Operation {
         self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 
-    /// The position that it must have if it follows `before`. That of a stub cannot be checked.
+    /// The position that it must have if it follows `before`. That of a tombstone cannot be checked.
     pub fn position_after(&self, before: ArchivePosition) -> ArchivePosition {
         if self.is_erased {
             return self.position;
         }
-        let mut position = next(before, self.term, &self.data);
+        let mut position = next_position(before, self.term, &self.data);
         if let Some(attributes) = &self.attributes {
             position.attributes_hash = attributes.expected_hash(before.attributes_hash);
         }
@@ -156,8 +159,8 @@ impl Operation {
     }
 }
 
-impl From<Operation> for raftlog_replicate_log::Operation {
-    fn from(operation: Operation) -> Self {
+impl From<ArchivedOperation> for raftlog_replicate_log::Operation {
+    fn from(operation: ArchivedOperation) -> Self {
         Self {
             index: OperationIndex(operation.position.index),
             term: Term(operation.term),
@@ -169,8 +172,8 @@ impl From<Operation> for raftlog_replicate_log::Operation {
     }
 }
 
-impl From<Operation> for LoggedOperation {
-    fn from(operation: Operation) -> Self {
+impl From<ArchivedOperation> for LoggedOperation {
+    fn from(operation: ArchivedOperation) -> Self {
         let attributes = operation.attributes.unwrap_or_default();
         let headers = attributes.envelope.headers();
         Self {
@@ -196,10 +199,10 @@ impl From<Operation> for LoggedOperation {
 ///
 /// # Panics
 /// If only some of them have attributes, or the last does not end its submission.
-pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
+pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOperation]) -> Option<Vec<u8>> {
     let last = operations.last()?;
     assert!(last.ends_submission(), "a segment ends with a submission");
-    let head_bytes = Format::of(last.position).head_bytes();
+    let head_bytes = ArchiveObjectFormat::of(last.position).head_bytes();
     let bytes: usize = operations
         .iter()
         .map(|operation| operation.weight() + NUMBERS_BYTES)
@@ -226,15 +229,15 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
         received = operation.received;
     }
     let (start, body) = object.split_at_mut(head_bytes);
-    let head = Head {
-        own_times: own_times(operations),
-        encoding: if operations.iter().any(Operation::has_many_headers) {
-            Encoding::ManyHeaders
+    let head = ArchiveObjectHead {
+        log_times: log_times(operations),
+        encoding: if operations.iter().any(ArchivedOperation::has_many_headers) {
+            SegmentEncoding::ManyHeaders
         } else {
-            Encoding::Basic
+            SegmentEncoding::Basic
         },
-        ..Head::new(
-            Kind::Segment,
+        ..ArchiveObjectHead::new(
+            ArchiveObjectKind::Segment,
             cluster,
             before,
             last.position,
@@ -246,15 +249,19 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
     Some(object)
 }
 
-/// Like [`encode`], but the segment is compressed if that makes it shorter. Only binaries with feature level 5 can then read it.
-/// Only this function can store stubs.
-pub fn encode_compressed(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
+/// Like [`encode`], but the segment is compressed if that makes it shorter. Only binaries with feature level 5 can then read it. Only this
+/// function can store tombstones.
+pub fn encode_compressed(
+    cluster: u64,
+    before: ArchivePosition,
+    operations: &[ArchivedOperation],
+) -> Option<Vec<u8>> {
     let uncompressed = encode(cluster, before, operations)?;
-    let head = Head::decode(&uncompressed).ok()?;
+    let head = ArchiveObjectHead::decode(&uncompressed).ok()?;
     if operations.iter().any(|operation| operation.is_erased) {
         return compressed::encode(&head, operations);
     }
-    if head.format == Format::Plain {
+    if head.format == ArchiveObjectFormat::Plain {
         return Some(uncompressed);
     }
     let compressed = compressed::encode(&head, operations);
@@ -263,34 +270,42 @@ pub fn encode_compressed(cluster: u64, before: ArchivePosition, operations: &[Op
 }
 
 /// When these operations were received.
-pub(crate) fn times(operations: &[Operation]) -> Option<Times> {
+pub(crate) fn times(operations: &[ArchivedOperation]) -> Option<ReceivedTimeRange> {
     let received = || operations.iter().map(|operation| operation.received);
-    Some(Times {
+    Some(ReceivedTimeRange {
         earliest: received().min()?,
         latest: received().max()?,
     })
 }
 
-fn own_times(operations: &[Operation]) -> (UnixMicros, UnixMicros) {
-    let time = |operation: Option<&Operation>| operation.and_then(Operation::own_time).unwrap_or_default();
+fn log_times(operations: &[ArchivedOperation]) -> (UnixMicros, UnixMicros) {
+    let time = |operation: Option<&ArchivedOperation>| {
+        operation
+            .and_then(ArchivedOperation::log_time)
+            .unwrap_or_default()
+    };
     (time(operations.first()), time(operations.last()))
 }
 
-impl Segment {
+impl ArchiveSegment {
     /// Reads an object of the log whose head was checked with its body. A gap has no operations.
-    pub(crate) fn decode(head: &Head, body: Bytes) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(head: &ArchiveObjectHead, body: Bytes) -> Result<Self, ObjectDecodeError> {
         let uncompressed = |operations| Self {
             head: *head,
             operations,
             blocks: Vec::new(),
         };
         let segment = match (head.kind, head.encoding) {
-            (Kind::Gap, _) => return Ok(uncompressed(Vec::new())),
-            (Kind::Snapshot, _) => return Err(DecodeError::Corrupt("it is a manifest".to_owned())),
-            (Kind::Segment, Encoding::Basic | Encoding::ManyHeaders) => {
+            (ArchiveObjectKind::Gap, _) => return Ok(uncompressed(Vec::new())),
+            (ArchiveObjectKind::Snapshot, _) => {
+                return Err(ObjectDecodeError::Corrupt("it is a manifest".to_owned()));
+            }
+            (ArchiveObjectKind::Segment, SegmentEncoding::Basic | SegmentEncoding::ManyHeaders) => {
                 uncompressed(get_operations(head, body)?)
             }
-            (Kind::Segment, Encoding::Compressed { .. }) => compressed::expand(head, body)?,
+            (ArchiveObjectKind::Segment, SegmentEncoding::Compressed { .. }) => {
+                compressed::expand(head, body)?
+            }
         };
         check(head, &segment.operations)?;
         Ok(segment)
@@ -298,15 +313,15 @@ impl Segment {
 }
 
 /// Reads the operations of an object of the log, and checks them.
-pub fn decode(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    Ok(Segment::decode(head, body)?.operations)
+pub fn decode(head: &ArchiveObjectHead, body: Bytes) -> Result<Vec<ArchivedOperation>, ObjectDecodeError> {
+    Ok(ArchiveSegment::decode(head, body)?.operations)
 }
 
 /// Checks that the operations end as the head says.
-fn check(head: &Head, operations: &[Operation]) -> Result<(), DecodeError> {
+fn check(head: &ArchiveObjectHead, operations: &[ArchivedOperation]) -> Result<(), ObjectDecodeError> {
     let position = operations.last().map_or(head.before, |last| last.position);
     if position != head.after {
-        return Err(DecodeError::Corrupt(format!(
+        return Err(ObjectDecodeError::Corrupt(format!(
             "its operations end with {} and {}, and its head has {} and {}",
             position.index,
             position.hashes(),
@@ -314,11 +329,13 @@ fn check(head: &Head, operations: &[Operation]) -> Result<(), DecodeError> {
             head.after.hashes()
         )));
     }
-    if !operations.last().is_some_and(Operation::ends_submission) {
-        return Err(DecodeError::Corrupt("it ends inside a submission".to_owned()));
+    if !operations.last().is_some_and(ArchivedOperation::ends_submission) {
+        return Err(ObjectDecodeError::Corrupt(
+            "it ends inside a submission".to_owned(),
+        ));
     }
-    if own_times(operations) != head.own_times {
-        return Err(DecodeError::Corrupt(
+    if log_times(operations) != head.log_times {
+        return Err(ObjectDecodeError::Corrupt(
             "its head has other times than its operations".to_owned(),
         ));
     }
@@ -326,12 +343,15 @@ fn check(head: &Head, operations: &[Operation]) -> Result<(), DecodeError> {
 }
 
 /// Decodes an uncompressed body.
-fn get_operations(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
+fn get_operations(
+    head: &ArchiveObjectHead,
+    mut body: Bytes,
+) -> Result<Vec<ArchivedOperation>, ObjectDecodeError> {
     let mut position = head.before;
-    let mut operations: Vec<Operation> = Vec::new();
+    let mut operations: Vec<ArchivedOperation> = Vec::new();
     while !body.is_empty() && position.index <= head.after.index {
         let mut operation = get_operation(&mut body, head.format, operations.last())
-            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", position.index + 1)))?;
+            .map_err(|why| ObjectDecodeError::Corrupt(format!("operation {} {why}", position.index + 1)))?;
         position = operation.position_after(position);
         operation.position = position;
         if let Some(attributes) = &mut operation.attributes {
@@ -343,16 +363,22 @@ fn get_operations(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, Decode
 }
 
 /// Decodes the next operation, and leaves its position and hashes at 0.
-fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>) -> Result<Operation, Flaw> {
+fn get_operation(
+    from: &mut Bytes,
+    format: ArchiveObjectFormat,
+    previous: Option<&ArchivedOperation>,
+) -> Result<ArchivedOperation, Flaw> {
     let (term, received) = previous.map_or((0, 0), |previous| (previous.term, previous.received));
     let term = term.wrapping_add(get_number(from)?);
     let received = received.wrapping_add(unzigzag(get_number(from)?));
     let previous = previous.and_then(|previous| previous.attributes.as_ref());
     let attributes = match format {
-        Format::Plain => None,
-        Format::Attributes => Some(get_attributes(from, previous.unwrap_or(&Attributes::default()))?),
+        ArchiveObjectFormat::Plain => None,
+        ArchiveObjectFormat::Attributes => {
+            Some(get_attributes(from, previous.unwrap_or(&Attributes::default()))?)
+        }
     };
-    Ok(Operation {
+    Ok(ArchivedOperation {
         position: ArchivePosition::default(),
         term,
         received,
@@ -363,7 +389,7 @@ fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>)
 }
 
 /// The position after the next operation, if that has no attributes.
-pub fn next(before: ArchivePosition, term: u64, data: &[u8]) -> ArchivePosition {
+pub fn next_position(before: ArchivePosition, term: u64, data: &[u8]) -> ArchivePosition {
     let index = OperationIndex(before.index.saturating_add(1));
     ArchivePosition {
         index: index.0,
@@ -381,12 +407,20 @@ fn unzigzag(number: u64) -> i64 {
 }
 
 /// Whether this object of the log has that position.
-pub(crate) fn has_position(head: &Head, operations: &[Operation], position: ArchivePosition) -> bool {
+pub(crate) fn has_position(
+    head: &ArchiveObjectHead,
+    operations: &[ArchivedOperation],
+    position: ArchivePosition,
+) -> bool {
     position_at(head, operations, position.index).is_some_and(|known| known.agrees_with(position))
 }
 
 /// The position after an operation, if this object of the log knows it.
-pub(crate) fn position_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
+pub(crate) fn position_at(
+    head: &ArchiveObjectHead,
+    operations: &[ArchivedOperation],
+    index: u64,
+) -> Option<ArchivePosition> {
     let positions = operations.iter().map(|operation| operation.position);
     [head.before, head.after]
         .into_iter()
@@ -399,14 +433,14 @@ pub(crate) mod tests {
     use super::*;
 
     /// Consecutive operations after `before`, each received at `received` plus its index.
-    pub(crate) fn operations(before: ArchivePosition, count: u64, received: i64) -> Vec<Operation> {
+    pub(crate) fn operations(before: ArchivePosition, count: u64, received: i64) -> Vec<ArchivedOperation> {
         let mut position = before;
         (0..count)
             .map(|_| {
                 let data = Bytes::from(format!("operation {}", position.index + 1));
                 let term = 3 + position.index / 10;
-                position = next(position, term, &data);
-                Operation {
+                position = next_position(position, term, &data);
+                ArchivedOperation {
                     position,
                     term,
                     received: received + position.index.cast_signed(),
@@ -419,12 +453,12 @@ pub(crate) mod tests {
     }
 
     /// A log with attributes, whose operations have the data that `data` returns for their indexes.
-    pub(crate) fn with_data(count: u64, mut data: impl FnMut(u64) -> Vec<u8>) -> Vec<Operation> {
+    pub(crate) fn with_data(count: u64, mut data: impl FnMut(u64) -> Vec<u8>) -> Vec<ArchivedOperation> {
         let mut position = ArchivePosition::default();
         let mut log = operations(position, count, 0);
         for operation in &mut log {
             operation.data = data(operation.position.index).into();
-            position = next(position, operation.term, &operation.data);
+            position = next_position(position, operation.term, &operation.data);
             operation.position = position;
             operation.received = 0;
         }
@@ -434,7 +468,7 @@ pub(crate) mod tests {
 
     /// Gives attributes to the operations from the index `from` on, in a log that begins with operation 1. Of each ten operations, the
     /// third to the fifth are one submission. Its time in microseconds is a second more than its first index.
-    pub(crate) fn add_attributes(log: &mut [Operation], from: u64) {
+    pub(crate) fn add_attributes(log: &mut [ArchivedOperation], from: u64) {
         let mut hash = 0;
         for operation in log
             .iter_mut()
@@ -470,15 +504,15 @@ pub(crate) mod tests {
         add_attributes(&mut log, 1);
         let written = &log[1..];
         for operation in written {
-            let again = Operation::from_logged(operation.clone().into(), operation.received);
+            let again = ArchivedOperation::from_logged(operation.clone().into(), operation.received);
             assert_eq!(again.as_ref(), Ok(operation));
         }
         let segment = Bytes::from(encode(4, log[0].position, written).unwrap());
-        let (head, body) = Head::split(&segment).unwrap();
-        assert_eq!(head.own_times, (UnixMicros(1_000_002), UnixMicros(1_000_012)));
+        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
+        assert_eq!(head.log_times, (UnixMicros(1_000_002), UnixMicros(1_000_012)));
         assert_eq!(decode(&head, body.clone()).as_deref(), Ok(written));
         // Without the checksum of the body, only the times of receipt can change unnoticed.
-        let logged = |operations: &[Operation]| {
+        let logged = |operations: &[ArchivedOperation]| {
             operations
                 .iter()
                 .cloned()
@@ -506,7 +540,7 @@ pub(crate) mod tests {
             operation.received = time;
         }
         let segment = Bytes::from(encode(4, before, &written).unwrap());
-        let (head, body) = Head::split(&segment).unwrap();
+        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
         assert_eq!((head.first(), head.after.index, head.cluster), (8, 37, 4));
         assert_eq!((head.times.earliest, head.times.latest), (i64::MIN, i64::MAX));
         assert_eq!(decode(&head, body), Ok(written));
@@ -518,12 +552,12 @@ pub(crate) mod tests {
         let before = ArchivePosition::default();
         let written = operations(before, 3, 0);
         let segment = Bytes::from(encode(4, before, &written).unwrap());
-        let (head, body) = Head::split(&segment).unwrap();
+        let (head, body) = ArchiveObjectHead::split(&segment).unwrap();
         let other_before = ArchivePosition {
             running_hash: 1,
             ..before
         };
-        let other = |before, after| Head {
+        let other = |before, after| ArchiveObjectHead {
             before,
             after,
             ..head

@@ -12,15 +12,15 @@ use raftlog_raft::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ahead,
-    contents::Contents,
-    error::{Error, unless_temporary},
+    contents::ArchiveContents,
+    error::{ArchiveError, unless_temporary},
     names::{self, SnapshotName},
-    object::{ArchivePosition, Format, Head, Kind},
+    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    read_ahead,
     segment::position_at,
-    store::Store,
+    store::ArchiveStore,
 };
-pub(crate) use upload::{Pending, Place};
+pub(crate) use upload::{SnapshotPlacement, UnarchivedSnapshot};
 
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;
@@ -31,7 +31,7 @@ pub(crate) const REMEDY: &str = "put back a copy of it, or, if you can lose the 
 
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub struct ArchivedSnapshotManifest {
     /// The last entry of the node's log that the snapshot covers.
     pub last_log_index: u64,
     /// The term of that entry.
@@ -47,7 +47,7 @@ pub struct Manifest {
     /// The kind of the executor: `log`, `none`, `http`, `exec` or `state-machine`.
     pub executor: String,
     /// The cluster that this cluster was recovered from.
-    pub parent: Option<ParentView>,
+    pub parent: Option<ParentClusterView>,
     /// The log of the archive had reached the snapshot when the manifest was written. Not so for the snapshot of a gap, and for those of
     /// earlier archivers.
     #[serde(default)]
@@ -64,14 +64,14 @@ fn is_zero(number: &u64) -> bool {
 
 /// A cluster that another was recovered from, and their last common operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ParentView {
+pub struct ParentClusterView {
     /// Its ID, in 16 hexadecimal digits.
     pub cluster: String,
     /// The last common operation.
     pub index: u64,
 }
 
-impl From<Parent> for ParentView {
+impl From<Parent> for ParentClusterView {
     fn from(parent: Parent) -> Self {
         Self {
             cluster: format!("{:016x}", parent.cluster.get()),
@@ -83,7 +83,7 @@ impl From<Parent> for ParentView {
 /// The metadata of a node's snapshot. Its data are the state of the executor, followed by the replicated state. Version 2 adds the
 /// attributes hash, unless that is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Metadata {
+pub struct NodeSnapshotMetadata {
     /// The last operation.
     pub position: ArchivePosition,
     /// The term of that operation.
@@ -96,7 +96,7 @@ pub struct Metadata {
     pub member: u64,
 }
 
-impl Metadata {
+impl NodeSnapshotMetadata {
     /// Length of version 1.
     const BYTES: usize = 1 + 6 * 8;
 
@@ -149,13 +149,13 @@ impl Metadata {
     }
 }
 
-/// Whether a snapshot up to `position` belongs to the archived operations: they have the same hashes there. A node whose volume was set
+/// Whether a snapshot up to `position` belongs to the archived operations: they have the same hashes there. A node whose volume was rolled
 /// back may have sent another. Corrupt objects decide nothing.
 pub async fn matches_log(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     position: ArchivePosition,
-) -> Result<bool, Error> {
+) -> Result<bool, ArchiveError> {
     let next = || contents.containing(position.index + 1);
     let Some(listed) = contents.containing(position.index).or_else(next) else {
         return Ok(true);
@@ -168,16 +168,16 @@ pub async fn matches_log(
 
 /// Reads the manifest of a snapshot.
 pub async fn read_manifest(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-) -> Result<(Head, Manifest), Error> {
+) -> Result<(ArchiveObjectHead, ArchivedSnapshotManifest), ArchiveError> {
     let path = names::manifest(cluster, name);
     let object = store.read_existing(&path).await?;
-    let (head, body) = Head::split(&object).map_err(|error| store.undecodable(&path, &error))?;
-    let manifest: Manifest = serde_json::from_slice(&body)
+    let (head, body) = ArchiveObjectHead::split(&object).map_err(|error| store.undecodable(&path, &error))?;
+    let manifest: ArchivedSnapshotManifest = serde_json::from_slice(&body)
         .map_err(|error| store.corrupt(&path, &format!("it is not a manifest: {error}")))?;
-    let named = (Kind::Snapshot, cluster, name.index, name.crc);
+    let named = (ArchiveObjectKind::Snapshot, cluster, name.index, name.crc);
     if (head.kind, head.cluster, head.after.index, manifest.crc) != named {
         return Err(store.corrupt(&path, "it describes another snapshot: it was exchanged"));
     }
@@ -186,28 +186,28 @@ pub async fn read_manifest(
 
 /// Reads all parts of a snapshot's data in order, and checks them.
 pub(crate) fn parts(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-    manifest: &Manifest,
-) -> impl Stream<Item = Result<Bytes, Error>> + Unpin {
+    manifest: &ArchivedSnapshotManifest,
+) -> impl Stream<Item = Result<Bytes, ArchiveError>> + Unpin {
     let manifest = Arc::new(manifest.clone());
     let reads = (0..manifest.parts.len()).map(move |number| {
         let store = store.clone();
         let manifest = Arc::clone(&manifest);
         async move { read_part(&store, cluster, name, &manifest, number).await }
     });
-    ahead::read(ahead::OBJECTS, reads)
+    read_ahead::read(read_ahead::CONCURRENT_OBJECTS, reads)
 }
 
 /// Checks all data of a snapshot. `seen` is called with the length of each part.
 pub(crate) async fn check(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-    manifest: &Manifest,
+    manifest: &ArchivedSnapshotManifest,
     seen: &mut dyn FnMut(u64),
-) -> Result<(), Error> {
+) -> Result<(), ArchiveError> {
     let mut parts = parts(store, cluster, name, manifest);
     while let Some(part) = parts.try_next().await? {
         seen(part.len() as u64);
@@ -217,12 +217,12 @@ pub(crate) async fn check(
 
 /// Reads a part of a snapshot's data, and checks it.
 pub async fn read_part(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-    manifest: &Manifest,
+    manifest: &ArchivedSnapshotManifest,
     number: usize,
-) -> Result<Bytes, Error> {
+) -> Result<Bytes, ArchiveError> {
     let offset = (number * PART_BYTES) as u64;
     let path = names::data(cluster, name, offset);
     let part = store.read_existing(&path).await?;
@@ -238,24 +238,24 @@ pub async fn read_part(
 }
 
 /// Decodes the metadata in a manifest. `None` if they are corrupt or of another version.
-pub fn metadata(manifest: &Manifest) -> Option<Metadata> {
+pub fn metadata(manifest: &ArchivedSnapshotManifest) -> Option<NodeSnapshotMetadata> {
     let digits = manifest.metadata.as_bytes().chunks(2);
     let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-    Metadata::decode(&bytes.collect::<Option<Vec<u8>>>()?)
+    NodeSnapshotMetadata::decode(&bytes.collect::<Option<Vec<u8>>>()?)
 }
 
 /// Reads the manifest of a snapshot with its metadata.
 pub(crate) async fn read_metadata(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-) -> Result<(Manifest, Metadata), Error> {
+) -> Result<(ArchivedSnapshotManifest, NodeSnapshotMetadata), ArchiveError> {
     let (head, manifest) = read_manifest(store, cluster, name).await?;
     let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
     let metadata = metadata(&manifest).ok_or_else(|| corrupt("its metadata are of another version"))?;
     let per_entry = match head.format {
-        Format::Plain => 1,
-        Format::Attributes => OPERATIONS_MAX as u64,
+        ArchiveObjectFormat::Plain => 1,
+        ArchiveObjectFormat::Attributes => OPERATIONS_MAX as u64,
     };
     if metadata.position != head.after
         || metadata.position.index > manifest.last_log_index.saturating_mul(per_entry)
@@ -267,12 +267,12 @@ pub(crate) async fn read_metadata(
 
 /// Reads the end of a snapshot, which is its replicated state.
 pub(crate) async fn read_replicated_state(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-    manifest: &Manifest,
-    metadata: Metadata,
-) -> Result<ReplicatedState, Error> {
+    manifest: &ArchivedSnapshotManifest,
+    metadata: NodeSnapshotMetadata,
+) -> Result<ReplicatedState, ArchiveError> {
     let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
     let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
     for number in begins / PART_BYTES..manifest.parts.len() {
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn metadata_are_read_as_they_were_written() {
         for attributes_hash in [0, 12] {
-            let metadata_of = Metadata {
+            let metadata_of = NodeSnapshotMetadata {
                 position: ArchivePosition {
                     index: 7,
                     running_hash: 11,
@@ -305,8 +305,8 @@ mod tests {
                 member: 22,
             };
             let encoded = metadata_of.encode();
-            assert_eq!(Metadata::decode(&encoded), Some(metadata_of));
-            assert_eq!(Metadata::decode(&encoded[1..]), None);
+            assert_eq!(NodeSnapshotMetadata::decode(&encoded), Some(metadata_of));
+            assert_eq!(NodeSnapshotMetadata::decode(&encoded[1..]), None);
         }
     }
 }

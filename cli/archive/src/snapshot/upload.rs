@@ -5,19 +5,21 @@ use raftlog_application::replicated_state::{Decoder, ReplicatedState};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::ids::LogIndex;
 
-use super::{Manifest, Metadata, PART_BYTES, ParentView, REMEDY, read_manifest};
+use super::{
+    ArchivedSnapshotManifest, NodeSnapshotMetadata, PART_BYTES, ParentClusterView, REMEDY, read_manifest,
+};
 use crate::{
-    error::Error,
+    backend::CreateObjectOutcome,
+    error::ArchiveError,
     names::{self, SnapshotName},
-    object::{ArchivePosition, Format, Head, Kind, Times},
-    objects::Created,
-    source::{Data, Source, Taken},
-    store::Store,
+    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition, ReceivedTimeRange},
+    source::{ArchiveSource, SnapshotDataStream, SourceSnapshotInfo},
+    store::ArchiveStore,
 };
 
 /// The place of a new snapshot in relation to the archived log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum SnapshotPlacement {
     /// The archived log has reached the last operation of the snapshot.
     InLog,
     /// The snapshot ends after operations that are lost, and their gap is written next.
@@ -25,26 +27,30 @@ pub(crate) enum Place {
 }
 
 /// A snapshot that a node has taken, and that is not in the archive yet.
-pub(crate) struct Pending<D> {
-    taken: Taken,
-    metadata: Metadata,
+pub(crate) struct UnarchivedSnapshot<D> {
+    taken: SourceSnapshotInfo,
+    metadata: NodeSnapshotMetadata,
     data: D,
 }
 
-impl<D: Data> Pending<D> {
+impl<D: SnapshotDataStream> UnarchivedSnapshot<D> {
     /// Has a node take a snapshot.
-    pub(crate) async fn take(source: &impl Source<Data = D>, cluster: u64) -> Result<Self, Error> {
+    pub(crate) async fn take(
+        source: &impl ArchiveSource<Data = D>,
+        cluster: u64,
+    ) -> Result<Self, ArchiveError> {
         let (taken, data) = source.snapshot().await?;
-        let metadata = Metadata::decode(&taken.manifest.metadata)
-            .ok_or_else(|| Error::lasting("the node takes snapshots of another version: use its raftctl"))?;
+        let metadata = NodeSnapshotMetadata::decode(&taken.manifest.metadata).ok_or_else(|| {
+            ArchiveError::permanent("the node takes snapshots of another version: use its raftctl")
+        })?;
         if metadata.cluster != cluster || metadata.position != taken.position {
-            return Err(Error::temporary(format!(
+            return Err(ArchiveError::temporary(format!(
                 "the node took a snapshot of cluster {:016x} instead of {cluster:016x}: check --endpoints",
                 metadata.cluster
             )));
         }
         if taken.position.index == 0 {
-            return Err(Error::temporary(
+            return Err(ArchiveError::temporary(
                 "the node's replicator has executed no operation yet: see 'raftctl status'",
             ));
         }
@@ -61,7 +67,12 @@ impl<D: Data> Pending<D> {
     }
 
     /// Copies the snapshot to the archive at the time `now`.
-    pub(crate) async fn archive(self, store: &Store, now: i64, place: Place) -> Result<(), Error> {
+    pub(crate) async fn archive(
+        self,
+        store: &ArchiveStore,
+        now: i64,
+        place: SnapshotPlacement,
+    ) -> Result<(), ArchiveError> {
         let Self {
             taken,
             metadata,
@@ -74,7 +85,7 @@ impl<D: Data> Pending<D> {
         };
         if store.has(&names::manifest(cluster, name)).await? {
             let read = read_manifest(store, cluster, name).await;
-            read.map_err(|error| error.advising(REMEDY))?;
+            read.map_err(|error| error.with_advice(REMEDY))?;
             // An idle cluster takes the same snapshot again, which replaces the parts that were lost.
             let mut is_whole = true;
             for offset in (0..taken.manifest.bytes).step_by(PART_BYTES) {
@@ -84,21 +95,28 @@ impl<D: Data> Pending<D> {
                 return Ok(());
             }
         }
-        let mut upload = Upload::new(store, cluster, name, &taken.manifest, metadata.state_bytes);
+        let mut upload = SnapshotUpload::new(store, cluster, name, &taken.manifest, metadata.state_bytes);
         while let Some(piece) = data.next().await? {
             upload.push(piece).await?;
         }
         let (parts, state) = upload.finish(taken.manifest.bytes).await?;
         let manifest = manifest(&taken, parts, &state, place);
         let body = serde_json::to_vec(&manifest)
-            .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
+            .map_err(|error| ArchiveError::permanent(format!("cannot write a manifest: {error}")))?;
         let before = ArchivePosition::at(taken.position.index.saturating_sub(1));
-        let times = Times::at(now);
-        let mut head = Head::new(Kind::Snapshot, cluster, before, taken.position, times, &body);
+        let times = ReceivedTimeRange::at(now);
+        let mut head = ArchiveObjectHead::new(
+            ArchiveObjectKind::Snapshot,
+            cluster,
+            before,
+            taken.position,
+            times,
+            &body,
+        );
         // Also before the first operation with attributes, earlier binaries cannot read the replicated state.
         if state.has_attributes() {
-            head.format = Format::Attributes;
-            head.own_times = (state.time, state.time);
+            head.format = ArchiveObjectFormat::Attributes;
+            head.log_times = (state.time, state.time);
         }
         let object = head.encode(&body).into();
         store.create(&names::manifest(cluster, name), object).await?;
@@ -106,7 +124,12 @@ impl<D: Data> Pending<D> {
     }
 }
 
-fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, place: Place) -> Manifest {
+fn manifest(
+    taken: &SourceSnapshotInfo,
+    parts: Vec<u32>,
+    state: &ReplicatedState,
+    place: SnapshotPlacement,
+) -> ArchivedSnapshotManifest {
     let SnapshotManifest {
         last_log_index,
         last_log_term,
@@ -114,7 +137,7 @@ fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, place: Plac
         bytes,
         crc,
     } = taken.manifest;
-    Manifest {
+    ArchivedSnapshotManifest {
         last_log_index,
         last_log_term,
         metadata: hex::encode(metadata),
@@ -122,15 +145,15 @@ fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, place: Plac
         crc,
         parts,
         executor: taken.executor.clone(),
-        parent: state.parent.map(ParentView::from),
-        is_in_log: place == Place::InLog,
+        parent: state.parent.map(ParentClusterView::from),
+        is_in_log: place == SnapshotPlacement::InLog,
         attributes_from: state.attributes_from.0,
     }
 }
 
 /// Writes the data of a snapshot in parts, and reads its replicated state on the way.
-struct Upload<'a> {
-    store: &'a Store,
+struct SnapshotUpload<'a> {
+    store: &'a ArchiveStore,
     cluster: u64,
     name: SnapshotName,
     part: BytesMut,
@@ -141,9 +164,9 @@ struct Upload<'a> {
     replicated_state: Decoder,
 }
 
-impl<'a> Upload<'a> {
+impl<'a> SnapshotUpload<'a> {
     fn new(
-        store: &'a Store,
+        store: &'a ArchiveStore,
         cluster: u64,
         name: SnapshotName,
         manifest: &SnapshotManifest,
@@ -162,7 +185,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    async fn push(&mut self, mut piece: Bytes) -> Result<(), Error> {
+    async fn push(&mut self, mut piece: Bytes) -> Result<(), ArchiveError> {
         self.whole.update(&piece);
         let state = self.state_bytes.saturating_sub(self.received);
         self.received += piece.len() as u64;
@@ -182,32 +205,32 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    async fn write_part(&mut self) -> Result<(), Error> {
+    async fn write_part(&mut self) -> Result<(), ArchiveError> {
         let part = self.part.split().freeze();
         let offset = (self.parts.len() * PART_BYTES) as u64;
         self.parts.push(crc32fast::hash(&part));
         let name = names::data(self.cluster, self.name, offset);
         // A part may exist after an interrupted upload of the same data.
-        if self.store.create(&name, part.clone()).await? == Created::Before
+        if self.store.create(&name, part.clone()).await? == CreateObjectOutcome::AlreadyExists
             && self.store.read(&name).await? != Some(part)
         {
             let why = "it differs from the data of a new snapshot of the same operation";
-            return Err(self.store.corrupt(&name, why).advising(REMEDY));
+            return Err(self.store.corrupt(&name, why).with_advice(REMEDY));
         }
         Ok(())
     }
 
-    async fn finish(mut self, bytes: u64) -> Result<(Vec<u32>, ReplicatedState), Error> {
+    async fn finish(mut self, bytes: u64) -> Result<(Vec<u32>, ReplicatedState), ArchiveError> {
         if !self.part.is_empty() {
             self.write_part().await?;
         }
         if (self.received, self.whole.finalize()) != (bytes, self.name.crc) {
-            return Err(Error::temporary(
+            return Err(ArchiveError::temporary(
                 "a downloaded snapshot does not match its checksum: check the network and the node's disk",
             ));
         }
         let replicated_state = self.replicated_state.finish().map_err(|error| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "the replicated state of a snapshot is {error}: use the raftctl of the node's version"
             ))
         })?;

@@ -9,38 +9,44 @@ use super::{
     *,
 };
 use crate::{
-    names::LogName,
-    object::{Format, HEAD_BYTES},
+    names::LogObjectName,
+    object::{ArchiveObjectFormat, HEAD_BYTES},
     operations,
-    restore::WithoutAttributes,
+    restore::RangeWithoutAttributes,
     retention,
 };
 
 /// The operations from `from` on have attributes.
-pub(super) fn cluster(operations: u64, from: u64, executor: &'static str) -> Cluster {
-    let mut cluster = Cluster::new(operations, 1, executor);
+pub(super) fn cluster(operations: u64, from: u64, executor: &'static str) -> MockArchiveSource {
+    let mut cluster = MockArchiveSource::new(operations, 1, executor);
     segment::tests::add_attributes(&mut cluster.log, from);
     cluster
 }
 
 /// Continues the plain log up to `last`, as earlier versions do at any feature level.
-pub(super) async fn archive_as_released(store: &Store, after: usize, last: u64) {
-    let log = Cluster::new(last, 1, "log").log;
+pub(super) async fn archive_as_released(store: &ArchiveStore, after: usize, last: u64) {
+    let log = MockArchiveSource::new(last, 1, "log").log;
     let before = after
         .checked_sub(1)
         .map(|at| log[at].position)
         .unwrap_or_default();
     let object = segment::encode(CLUSTER, before, &log[after..]).unwrap();
     let name = names::log(CLUSTER, before.index + 1);
-    assert_eq!(store.create(&name, object.into()).await, Ok(Created::Now));
+    assert_eq!(
+        store.create(&name, object.into()).await,
+        Ok(CreateObjectOutcome::Created)
+    );
 }
 
-pub(super) async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -> Vec<LoggedOperation> {
+pub(super) async fn read(
+    store: &ArchiveStore,
+    wanted: std::ops::RangeInclusive<u64>,
+) -> Vec<LoggedOperation> {
     let contents = store.contents(CLUSTER).await.unwrap();
     let mut all = Vec::new();
-    let mut take = |_: &Head, operations: Vec<Operation>| {
+    let mut take = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| {
         all.extend(operations.into_iter().map(LoggedOperation::from));
-        Ok::<_, Error>(())
+        Ok::<_, ArchiveError>(())
     };
     operations::read(store, &contents, wanted, None, &mut take)
         .await
@@ -48,12 +54,12 @@ pub(super) async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -
     all
 }
 
-fn logged(operations: &[Operation]) -> Vec<LoggedOperation> {
+fn logged(operations: &[ArchivedOperation]) -> Vec<LoggedOperation> {
     operations.iter().cloned().map(Into::into).collect()
 }
 
 /// Writes the directory and replays it as a node does. Returns the operation after which its log begins, and its final state.
-pub(super) async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
+pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedState) {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let written = restore
@@ -78,7 +84,7 @@ pub(super) async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
         .manifests()
         .find(|manifest| manifest.index == compacted)
         .map_or_else(ReplicatedState::default, |manifest| {
-            let metadata = Metadata::decode(&manifest.metadata).unwrap();
+            let metadata = NodeSnapshotMetadata::decode(&manifest.metadata).unwrap();
             let mut decoder = Decoder::new(manifest.index);
             decoder.push(
                 snapshots
@@ -95,7 +101,7 @@ pub(super) async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
             state.check(&entry).unwrap();
             state.apply(&entry);
             if let Some(manifest) = within.take_if(|manifest| manifest.index == entry.log_index) {
-                let position = Metadata::decode(&manifest.metadata).unwrap().position;
+                let position = NodeSnapshotMetadata::decode(&manifest.metadata).unwrap().position;
                 assert_eq!(
                     (
                         manifest.term,
@@ -122,13 +128,13 @@ pub(super) async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
     );
     assert_eq!(
         written.running_hash == restore.target.running_hash,
-        restore.erased.is_none() && restore.obeyed_erasures().next().is_none()
+        restore.erased.is_none() && restore.enforced_erasures().next().is_none()
     );
     (after, state)
 }
 
-pub(super) async fn prepare(store: &Store, target: Target) -> Restore<'_> {
-    Restore::prepare(store, CLUSTER, target).await.unwrap()
+pub(super) async fn prepare(store: &ArchiveStore, target: RestoreTarget) -> ArchiveRestore<'_> {
+    ArchiveRestore::prepare(store, CLUSTER, target).await.unwrap()
 }
 
 #[tokio::test]
@@ -152,7 +158,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
             (24, 22),
             (30, 30),
         ] {
-            let mut restore = prepare(&store, Target::Index(asked)).await;
+            let mut restore = prepare(&store, RestoreTarget::Index(asked)).await;
             if omits_history {
                 restore.omit_history();
             }
@@ -172,7 +178,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
                 (
                     index,
                     original.position.attributes_hash,
-                    original.own_time().unwrap_or_default(),
+                    original.log_time().unwrap_or_default(),
                     if index < 8 { 0 } else { 8 }
                 ),
                 "{executor} at {asked}"
@@ -184,7 +190,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
         }
         // All were received at 1 s.
         for (time, index) in [(1_000_007, 7), (1_000_012, 12), (1_000_013, 15), (1_000_021, 21)] {
-            assert_eq!(target(&store, Target::Time(time)).await, Ok(index));
+            assert_eq!(target(&store, RestoreTarget::Time(time)).await, Ok(index));
         }
     }
 }
@@ -193,7 +199,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
 async fn history_after_a_gap_begins_after_a_whole_submission() {
     let (_, store) = store();
     archive(
-        &Cluster {
+        &MockArchiveSource {
             first: 14,
             dropped: Some(13),
             ..cluster(20, 1, "log")
@@ -201,7 +207,7 @@ async fn history_after_a_gap_begins_after_a_whole_submission() {
         &store,
     )
     .await;
-    let (after, state) = replay(&prepare(&store, Target::Last).await).await;
+    let (after, state) = replay(&prepare(&store, RestoreTarget::Last).await).await;
     assert_eq!(
         (after, state.attributes_hash),
         (15, cluster(20, 1, "log").last().position.attributes_hash)
@@ -214,8 +220,8 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
     archive(&cluster(6, 8, "log"), &store).await;
     archive_as_released(&store, 6, 14).await;
     archive_as_released(&store, 14, 20).await;
-    let restore = prepare(&store, Target::Last).await;
-    let doubtful = WithoutAttributes {
+    let restore = prepare(&store, RestoreTarget::Last).await;
+    let doubtful = RangeWithoutAttributes {
         first: 7,
         last: 20,
         is_certain: false,
@@ -228,7 +234,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
     assert_eq!(read(&store, 1..=30).await, logged(&whole.log));
     assert_eq!(verified(&store).await, (30, 2, Vec::new()));
     assert_eq!(offered(&store).await, (vec![(1, 30)], String::new()));
-    let restore = prepare(&store, Target::Last).await;
+    let restore = prepare(&store, RestoreTarget::Last).await;
     assert_eq!(restore.without_attributes(), None);
     assert_eq!(
         replay(&restore).await.1.attributes_hash,
@@ -244,8 +250,8 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
         .collect();
     assert_eq!(
         left,
-        [LogName {
-            format: Format::Attributes,
+        [LogObjectName {
+            format: ArchiveObjectFormat::Attributes,
             first: 8
         }
         .path(CLUSTER)]
@@ -263,24 +269,29 @@ async fn operations_that_stay_without_attributes_are_restored_with_a_warning() {
         let (_, store) = store();
         archive(&cluster(6, 8, executor), &store).await;
         archive_as_released(&store, 6, released_end).await;
-        let whole = Cluster {
+        let whole = MockArchiveSource {
             first: 14,
             dropped: Some(13),
             ..cluster(30, 8, executor)
         };
         let events = archive(&whole, &store).await;
         let last = released_end.min(13);
-        assert!(events.contains(&Event::WithoutAttributes(8, last)), "{events:?}");
-        let missed = events.iter().find(|event| matches!(event, Event::Missed(..)));
-        assert_eq!(missed, Some(&Event::Missed(12, 13)).filter(|_| last < 13));
+        assert!(
+            events.contains(&ArchiverEvent::WithoutAttributes(8, last)),
+            "{events:?}"
+        );
+        let missed = events
+            .iter()
+            .find(|event| matches!(event, ArchiverEvent::Missed(..)));
+        assert_eq!(missed, Some(&ArchiverEvent::Missed(12, 13)).filter(|_| last < 13));
         let found = verify::verify(&store, CLUSTER, &mut |_| {}).await.unwrap();
         assert_eq!((found.without_attributes, found.problems), (last - 7, Vec::new()));
         assert_eq!(offered(&store).await, (chains.to_vec(), String::new()));
         assert_eq!(read(&store, 14..=30).await, logged(&whole.log[13..]));
-        let restore = prepare(&store, Target::Index(chains[0].1.min(22))).await;
+        let restore = prepare(&store, RestoreTarget::Index(chains[0].1.min(22))).await;
         assert_eq!(
             restore.without_attributes(),
-            Some(WithoutAttributes {
+            Some(RangeWithoutAttributes {
                 first: 8,
                 last,
                 is_certain: true
@@ -296,10 +307,10 @@ async fn released_archiver_after_a_current_archiver_extends_the_archive() {
     archive(&cluster(10, 1, "state-machine"), &store).await;
     archive_as_released(&store, 0, 20).await;
     assert_eq!(verified(&store).await, (20, 1, Vec::new()));
-    let restore = prepare(&store, Target::Last).await;
+    let restore = prepare(&store, RestoreTarget::Last).await;
     assert_eq!(
         restore.without_attributes(),
-        Some(WithoutAttributes {
+        Some(RangeWithoutAttributes {
             first: 11,
             last: 20,
             is_certain: true
@@ -317,15 +328,19 @@ async fn lost_segment_with_attributes_is_named_and_archived_again() {
     for operations in [10, 20, 30] {
         archive(&cluster(operations, 1, "log"), &store).await;
     }
-    let name = LogName {
-        format: Format::Attributes,
+    let name = LogObjectName {
+        format: ArchiveObjectFormat::Attributes,
         first: 11,
     }
     .path(CLUSTER);
     objects.objects().remove(&name).unwrap();
     assert!(verified(&store).await.2[0].starts_with(&name));
     let whole = cluster(30, 1, "log");
-    assert!(archive(&whole, &store).await.contains(&Event::Repaired(11, 20)));
+    assert!(
+        archive(&whole, &store)
+            .await
+            .contains(&ArchiverEvent::Repaired(11, 20))
+    );
     assert_eq!(read(&store, 1..=30).await, logged(&whole.log));
 }
 
@@ -339,7 +354,7 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
     ] {
         let (_, store) = store();
         for hour in 1..=4_i64 {
-            let cluster = Cluster {
+            let cluster = MockArchiveSource {
                 retains_all: Mutex::new(Some(true)),
                 first: dropped + 1,
                 dropped: Some(dropped),
@@ -349,7 +364,7 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
         }
         retention::apply(&store, CLUSTER, 4 * HOUR).await.unwrap();
         assert_eq!(verified(&store).await, (40 - dropped, snapshots, Vec::new()));
-        let mut restore = prepare(&store, Target::Last).await;
+        let mut restore = prepare(&store, RestoreTarget::Last).await;
         assert_eq!(restore.whole_history_after(), Some(begins_after));
         let (after, state) = replay(&restore).await;
         assert_eq!(
@@ -364,11 +379,11 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
 #[tokio::test]
 async fn retain_all_is_noted_at_the_start_of_a_session() {
     let (_, store) = store();
-    archive(&Cluster::new(10, 1, "log"), &store).await;
-    let lost = Cluster {
+    archive(&MockArchiveSource::new(10, 1, "log"), &store).await;
+    let lost = MockArchiveSource {
         retains_all: Mutex::new(Some(true)),
         is_lost: true,
-        ..Cluster::new(20, 1, "log")
+        ..MockArchiveSource::new(20, 1, "log")
     };
     assert!(failure(&lost, &store).await.contains("no replicator answers"));
     assert!(store.contents(CLUSTER).await.unwrap().retains_all);
@@ -377,9 +392,9 @@ async fn retain_all_is_noted_at_the_start_of_a_session() {
 #[tokio::test(start_paused = true)]
 async fn retain_all_is_noted_within_a_minute_of_a_change() {
     let (_, store) = store();
-    let cluster = Cluster {
+    let cluster = MockArchiveSource {
         is_live: true,
-        ..Cluster::new(10, 1, "log")
+        ..MockArchiveSource::new(10, 1, "log")
     };
     archive(&cluster, &store).await;
     let change = async {
@@ -395,17 +410,16 @@ async fn retain_all_is_noted_within_a_minute_of_a_change() {
 #[tokio::test]
 async fn nothing_is_deleted_while_no_replicator_says_whether_it_retains_all() {
     let (_, store) = faults::three_hours().await;
-    let silent = Cluster {
+    let silent = MockArchiveSource {
         retains_all: Mutex::new(None),
-        ..Cluster::new(40, 1, "log")
+        ..MockArchiveSource::new(40, 1, "log")
     };
-    let settings = Settings {
+    let settings = ArchiverConfig {
         keep: Some(Duration::from_hours(1)),
         ..settings(true)
     };
     let events = run(&silent, &store, settings, || 4 * HOUR).await;
-    let says_so =
-        |event: &Event| matches!(event, Event::NotDeleted(why) if why.to_string().contains("--retain-all"));
+    let says_so = |event: &ArchiverEvent| matches!(event, ArchiverEvent::NotDeleted(why) if why.to_string().contains("--retain-all"));
     assert!(events.iter().any(says_so), "{events:?}");
     assert_eq!(verified(&store).await, (40, 4, Vec::new()));
 }
@@ -431,7 +445,7 @@ async fn object_of_a_newer_format_is_not_corrupt_and_stops_retention() {
         retention::apply(&store, CLUSTER, 3 * HOUR)
             .await
             .unwrap_err()
-            .is_newer()
+            .is_newer_format()
     );
     assert_eq!(objects.objects().len(), before);
 }

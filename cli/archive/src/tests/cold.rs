@@ -1,4 +1,4 @@
-//! Objects that the store has, and does not hand out.
+//! Objects that exist but cannot be read, as in cold storage.
 
 use super::{
     corruption::offered,
@@ -14,12 +14,18 @@ async fn cold_object_is_named_and_prevents_only_the_restores_that_need_it() {
     objects.cold.lock().unwrap().insert(name.clone());
     let expected = (vec![(10, 30)], format!("{name} is in cold storage"));
     assert_eq!(offered(&store).await, expected);
-    assert_eq!(target(&store, Target::Last).await, Ok(30));
-    let why = target(&store, Target::Index(5)).await.unwrap_err();
+    assert_eq!(target(&store, RestoreTarget::Last).await, Ok(30));
+    let why = target(&store, RestoreTarget::Index(5)).await.unwrap_err();
     assert!(why.contains(&name) && why.contains("--at 10"), "{why}");
     let verified = verify::verify(&store, CLUSTER, &mut |_| {}).await.unwrap();
     assert_eq!((verified.operations, verified.unavailable), (20, 1));
-    run(&Cluster::new(40, 1, "log"), &store, settings(true), || 4 * HOUR).await;
+    run(
+        &MockArchiveSource::new(40, 1, "log"),
+        &store,
+        settings(true),
+        || 4 * HOUR,
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -27,8 +33,8 @@ async fn retention_deletes_cold_objects_and_reports_a_cold_base() {
     let (objects, store) = three_hours().await;
     let oldest = names::manifest(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[0]);
     objects.cold.lock().unwrap().insert(oldest.clone());
-    let refused = retention::apply(&store, CLUSTER, HOUR).await.unwrap_err();
-    assert!(refused.to_string().contains(&oldest), "{refused}");
+    let rejected = retention::apply(&store, CLUSTER, HOUR).await.unwrap_err();
+    assert!(rejected.to_string().contains(&oldest), "{rejected}");
     assert_eq!(retention::apply(&store, CLUSTER, 2 * HOUR).await, Ok(3));
 }
 

@@ -18,16 +18,16 @@ use raftlog_time::UnixMicros;
 
 use super::attributes::{cluster, prepare, replay};
 use super::faults::HOUR;
-use super::{CLUSTER, Memory, archive, store, verified};
-use crate::consumers::{self, Exported, StoredConsumers};
-use crate::names::{Observed, Sighting};
-use crate::{Store, restore::Target, retention};
+use super::{CLUSTER, InMemoryObjectStore, archive, store, verified};
+use crate::consumers::{self, ExportedConsumerTable, StoredConsumers};
+use crate::names::{ObservedTableRevision, TableTimeRecord};
+use crate::{ArchiveStore, restore::RestoreTarget, retention};
 
 const FIRST: At = At::First(true);
 const NEW: At = At::New(true);
 
 /// Name, position, and the next index of a parked queue.
-type Brief<'a> = (&'a str, u64, Option<u64>);
+type ExpectedConsumer<'a> = (&'a str, u64, Option<u64>);
 
 fn consumer(position: u64, parked: Option<u64>) -> Stored {
     started(FIRST, position, parked)
@@ -66,7 +66,7 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
     }
 }
 
-fn briefly(consumers: &StoredConsumers) -> Vec<Brief<'_>> {
+fn summarize(consumers: &StoredConsumers) -> Vec<ExpectedConsumer<'_>> {
     let parked = |consumer: &Stored| consumer.rows.values().next().map(|row| row.next.0);
     consumers
         .iter()
@@ -75,14 +75,17 @@ fn briefly(consumers: &StoredConsumers) -> Vec<Brief<'_>> {
 }
 
 /// Archives a snapshot and a table after the operations 12, 22 and 30.
-async fn archived(executor: &'static str, tables: [&[Brief<'_>]; 3]) -> (Arc<Memory>, Store) {
+async fn archived(
+    executor: &'static str,
+    tables: [&[ExpectedConsumer<'_>]; 3],
+) -> (Arc<InMemoryObjectStore>, ArchiveStore) {
     let (objects, store) = store();
     for (index, table) in [12, 22, 30].into_iter().zip(tables) {
         let mut cluster = cluster(index, 8, executor);
         let consumers = table
             .iter()
             .map(|(name, position, parked)| ((*name).into(), consumer(*position, *parked)));
-        cluster.table = Some(Exported {
+        cluster.table = Some(ExportedConsumerTable {
             index,
             revision: index,
             consumers: consumers.collect(),
@@ -95,7 +98,7 @@ async fn archived(executor: &'static str, tables: [&[Brief<'_>]; 3]) -> (Arc<Mem
 
 #[tokio::test]
 async fn restored_consumers_skip_nothing_and_have_their_history() {
-    let tables: [&[Brief<'_>]; 3] = [
+    let tables: [&[ExpectedConsumer<'_>]; 3] = [
         &[("deleted", 12, None), ("old", 10, None)],
         &[("new", 22, Some(19)), ("old", 21, Some(14))],
         &[("new", 30, None), ("old", 30, Some(14))],
@@ -113,11 +116,11 @@ async fn restored_consumers_skip_nothing_and_have_their_history() {
             (22, tables[1], 14),
             (30, tables[2], 14),
         ] {
-            let mut restore = prepare(&store, Target::Index(target)).await;
+            let mut restore = prepare(&store, RestoreTarget::Index(target)).await;
             restore.omit_history();
             let (after, state) = replay(&restore).await;
             assert_eq!(
-                briefly(&stored::decode(&state.table).unwrap()),
+                summarize(&stored::decode(&state.table).unwrap()),
                 expected,
                 "{executor} at {target}"
             );
@@ -198,7 +201,7 @@ fn first_entry_of_a_new_cluster_forgets_leases_waits_and_updates() {
 async fn archived_table_has_no_workers_and_is_restored_at_the_level_of_its_settings() {
     let (_, store) = store();
     let mut cluster = cluster(12, 8, "log");
-    cluster.table = Some(Exported {
+    cluster.table = Some(ExportedConsumerTable {
         index: 12,
         revision: 1,
         consumers: with_workers(),
@@ -208,7 +211,7 @@ async fn archived_table_has_no_workers_and_is_restored_at_the_level_of_its_setti
     consumers::clear_errors(&mut expected);
     let name = store.contents(CLUSTER).await.unwrap().tables[0];
     assert_eq!(consumers::read(&store, CLUSTER, name).await.unwrap(), expected);
-    let (_, state) = replay(&prepare(&store, Target::Last).await).await;
+    let (_, state) = replay(&prepare(&store, RestoreTarget::Last).await).await;
     assert_eq!(stored::decode(&state.table).unwrap(), expected);
     assert!(state.feature_level > FeatureLevel::CONSUMERS);
 }
@@ -218,8 +221,8 @@ async fn corrupt_table_is_reported_and_the_one_before_is_used() {
     let (objects, store) = archived("log", [&[("c", 9, None)], &[("c", 20, None)], &[("c", 30, None)]]).await;
     let newest = store.contents(CLUSTER).await.unwrap().tables[2].path(CLUSTER, 0);
     objects.flip(&newest, 5);
-    let restore = prepare(&store, Target::Last).await;
-    assert_eq!(briefly(restore.consumers.as_ref().unwrap()), [("c", 20, None)]);
+    let restore = prepare(&store, RestoreTarget::Last).await;
+    assert_eq!(summarize(restore.consumers.as_ref().unwrap()), [("c", 20, None)]);
     for problems in [restore.problems.clone(), verified(&store).await.2] {
         assert!(
             problems.len() == 1 && problems[0].contains(&newest),
@@ -239,36 +242,36 @@ async fn retention_spares_what_consumers_need_and_deletes_older_tables() {
         retention::apply(&store, CLUSTER, i64::MAX).await.unwrap();
         let contents = store.contents(CLUSTER).await.unwrap();
         assert_eq!((contents.log[0].first, contents.tables.len()), (first_kept, 1));
-        let (after, state) = replay(&prepare(&store, Target::Last).await).await;
+        let (after, state) = replay(&prepare(&store, RestoreTarget::Last).await).await;
         assert_eq!(
-            briefly(&stored::decode(&state.table).unwrap()),
+            summarize(&stored::decode(&state.table).unwrap()),
             [("c", 30, parked)]
         );
         assert!(after < parked.unwrap_or(31));
     }
 }
 
-/// A table with one consumer: its operation, the hour of its sighting, and the consumer's start and position.
-type Step = (u64, i64, At, u64);
+/// A table with one consumer: its operation, the hour of its time record, and the consumer's start and position.
+type TableHistoryStep = (u64, i64, At, u64);
 
 /// A whole history of 30 operations, all from before hour 1. The archiver looks at the table once an hour.
-async fn history(steps: &[Step]) -> Store {
+async fn history(steps: &[TableHistoryStep]) -> ArchiveStore {
     let (_, store) = store();
     let cluster = cluster(30, 1, "log");
     *cluster.retains_all.lock().unwrap() = Some(true);
     archive(&cluster, &store).await;
-    let mut previous = Observed::default();
+    let mut previous = ObservedTableRevision::default();
     for (revision, &(index, hour, start, position)) in (1..).zip(steps) {
         let consumers = [("c".into(), started(start, position, None))].into();
         previous.time = (hour - 1) * HOUR;
-        let sighting = Sighting {
+        let sighting = TableTimeRecord {
             time: hour * HOUR,
             previous,
         };
         consumers::write(
             &store,
             CLUSTER,
-            Exported {
+            ExportedConsumerTable {
                 index,
                 revision,
                 consumers,
@@ -284,24 +287,24 @@ async fn history(steps: &[Step]) -> Store {
 }
 
 /// Leaves the archive as version 0.3.0 writes it.
-async fn delete_sightings(store: &Store) {
-    for (table, sighting) in store.contents(CLUSTER).await.unwrap().sightings {
+async fn delete_time_records(store: &ArchiveStore) {
+    for (table, sighting) in store.contents(CLUSTER).await.unwrap().time_records {
         store.delete(&sighting.path(CLUSTER, table)).await.unwrap();
     }
 }
 
-async fn position_at(store: &Store, target: Target) -> u64 {
+async fn position_at(store: &ArchiveStore, target: RestoreTarget) -> u64 {
     prepare(store, target).await.consumers.unwrap()["c"].position.0
 }
 
 #[tokio::test]
 async fn changes_after_the_target_skip_nothing_with_or_without_sightings() {
-    let hour_5 = Target::Time(5 * HOUR * 1000);
-    let operation_20 = Target::Index(20);
+    let hour_5 = RestoreTarget::Time(5 * HOUR * 1000);
+    let operation_20 = RestoreTarget::Index(20);
     let created = (10, 1, FIRST, 7);
     let worked = (30, 2, FIRST, 25);
     let time_of_8 = At::TimeMicros(1_000_008);
-    let cases: [(&str, &[Step], Target, [u64; 2]); 10] = [
+    let cases: [(&str, &[TableHistoryStep], RestoreTarget, [u64; 2]); 10] = [
         ("only a later table", &[(30, 9, NEW, 30)], operation_20, [0, 0]),
         (
             "a later reset",
@@ -354,14 +357,14 @@ async fn changes_after_the_target_skip_nothing_with_or_without_sightings() {
         (
             "a reset before the end",
             &[created, (30, 9, NEW, 30)],
-            Target::Last,
+            RestoreTarget::Last,
             [30, 30],
         ),
     ];
     for (case, steps, target, [with_sightings, without]) in cases {
         let store = history(steps).await;
         assert_eq!(position_at(&store, target).await, with_sightings, "{case}");
-        delete_sightings(&store).await;
+        delete_time_records(&store).await;
         assert_eq!(
             position_at(&store, target).await,
             without,
@@ -385,10 +388,18 @@ async fn a_whole_history_keeps_a_table_of_each_day_and_all_within_the_retention_
     let contents = store.contents(CLUSTER).await.unwrap();
     let revisions: Vec<_> = contents.tables.iter().map(|table| table.revision).collect();
     assert_eq!(revisions, [1, 3, 5, 6]);
-    assert!(contents.sightings.keys().eq(&contents.tables));
-    assert_eq!(position_at(&store, Target::Time(35 * HOUR * 1000)).await, 25);
-    assert_eq!(position_at(&store, Target::Index(20)).await, 16);
-    assert!(prepare(&store, Target::Index(20)).await.doubts.lacks_tables);
+    assert!(contents.time_records.keys().eq(&contents.tables));
+    assert_eq!(
+        position_at(&store, RestoreTarget::Time(35 * HOUR * 1000)).await,
+        25
+    );
+    assert_eq!(position_at(&store, RestoreTarget::Index(20)).await, 16);
+    assert!(
+        prepare(&store, RestoreTarget::Index(20))
+            .await
+            .consumer_caveats
+            .lacks_tables
+    );
 }
 
 #[tokio::test]
@@ -402,27 +413,27 @@ async fn a_filter_that_has_changed_around_the_target_is_reported() {
         }),
         ..Default::default()
     };
-    let table = Exported {
+    let table = ExportedConsumerTable {
         index: 30,
         revision: 2,
         consumers: [("c".into(), with_settings(&settings, 30, None))].into(),
     };
-    let sighting = Sighting {
+    let sighting = TableTimeRecord {
         time: 2 * HOUR,
-        previous: Observed::default(),
+        previous: ObservedTableRevision::default(),
     };
     consumers::write(&store, CLUSTER, table, sighting).await.unwrap();
     assert!(
-        prepare(&store, Target::Index(20))
+        prepare(&store, RestoreTarget::Index(20))
             .await
-            .doubts
+            .consumer_caveats
             .other_filters
             .contains("c")
     );
     assert!(
-        prepare(&store, Target::Last)
+        prepare(&store, RestoreTarget::Last)
             .await
-            .doubts
+            .consumer_caveats
             .other_filters
             .is_empty()
     );

@@ -7,7 +7,7 @@ use super::{
 use crate::operations;
 
 /// The ranges that `list` offers, and its problems. Restores each operation in them.
-pub(super) async fn offered(store: &Store) -> (Vec<(u64, u64)>, String) {
+pub(super) async fn offered(store: &ArchiveStore) -> (Vec<(u64, u64)>, String) {
     let view = inventory::view(store, CLUSTER).await.unwrap();
     let ranges = view
         .chains
@@ -18,7 +18,10 @@ pub(super) async fn offered(store: &Store) -> (Vec<(u64, u64)>, String) {
         .iter()
         .flat_map(|(from, to)| [*from, from.midpoint(*to), *to])
     {
-        assert!(restored(store, Target::Index(index)).await.0.is_some(), "{index}");
+        assert!(
+            restored(store, RestoreTarget::Index(index)).await.0.is_some(),
+            "{index}"
+        );
     }
     (ranges, view.problems.join("\n"))
 }
@@ -26,7 +29,7 @@ pub(super) async fn offered(store: &Store) -> (Vec<(u64, u64)>, String) {
 #[tokio::test]
 async fn corrupt_head_of_the_newest_segment_leaves_earlier_operations_restorable() {
     let (objects, store) = three_hours().await;
-    let cluster = Cluster::new(40, 1, "log");
+    let cluster = MockArchiveSource::new(40, 1, "log");
     run(&cluster, &store, settings(true), || 3 * HOUR + 1).await;
     let name = names::log(CLUSTER, 31);
     objects.flip(&name, 30);
@@ -34,8 +37,8 @@ async fn corrupt_head_of_the_newest_segment_leaves_earlier_operations_restorable
     assert_eq!(ranges, [(1, 30)]);
     assert!(problems.contains(&name), "{problems}");
     assert_eq!(target(&store, at_millis(2 * HOUR)).await, Ok(20));
-    for refused in [Target::Last, Target::Index(35), at_millis(4 * HOUR)] {
-        let why = target(&store, refused).await.unwrap_err();
+    for rejected in [RestoreTarget::Last, RestoreTarget::Index(35), at_millis(4 * HOUR)] {
+        let why = target(&store, rejected).await.unwrap_err();
         assert!(why.contains(&name) && why.contains("--at 30"), "{why}");
     }
     let why = failure(&cluster, &store).await;
@@ -63,7 +66,7 @@ async fn older_snapshot_replaces_a_snapshot_without_manifest_or_part() {
             problems.contains(&name) && problems.contains("whole directory"),
             "{problems}"
         );
-        assert_eq!(target(&store, Target::Last).await, Ok(30));
+        assert_eq!(target(&store, RestoreTarget::Last).await, Ok(30));
     }
 }
 
@@ -80,7 +83,7 @@ async fn operations_across_a_missing_segment_are_not_offered() {
         matches!(&problems[..], [only] if only.starts_with(&name)),
         "{problems:?}"
     );
-    let why = target(&store, Target::Index(15)).await.unwrap_err();
+    let why = target(&store, RestoreTarget::Index(15)).await.unwrap_err();
     assert!(why.contains(&name) && why.contains("--at 10 or --at 20"), "{why}");
 }
 
@@ -96,10 +99,10 @@ async fn archive_without_snapshots_is_intact_and_cannot_be_restored() {
 #[tokio::test]
 async fn snapshot_after_the_end_of_the_log_is_offered() {
     let (_, store) = store();
-    store_snapshot(&Cluster::new(15, 1, "state-machine"), &store).await;
+    store_snapshot(&MockArchiveSource::new(15, 1, "state-machine"), &store).await;
     assert_eq!(offered(&store).await, (vec![(15, 15)], String::new()));
     assert_eq!(verified(&store).await, (0, 1, Vec::new()));
-    for last in [Target::Last, at_millis(1000)] {
+    for last in [RestoreTarget::Last, at_millis(1000)] {
         assert_eq!(target(&store, last).await, Ok(15));
     }
 }
@@ -108,7 +111,7 @@ async fn snapshot_after_the_end_of_the_log_is_offered() {
 async fn restore_knows_that_its_time_is_after_the_end() {
     let (_, store) = three_hours().await;
     for (time, is_after_end) in [(2 * HOUR + 1, false), (3 * HOUR, false), (3 * HOUR + 1, true)] {
-        let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
+        let restore = ArchiveRestore::prepare(&store, CLUSTER, at_millis(time)).await;
         assert_eq!(restore.unwrap().is_after_end, is_after_end, "{time}");
     }
 }
@@ -116,9 +119,9 @@ async fn restore_knows_that_its_time_is_after_the_end() {
 #[tokio::test]
 async fn read_across_a_gap_says_where_to_continue() {
     let (_, store) = three_hours().await;
-    archive(&Cluster::new(50, 51, "log"), &store).await;
+    archive(&MockArchiveSource::new(50, 51, "log"), &store).await;
     let log = &store.contents(CLUSTER).await.unwrap();
-    let read = operations::read::<Error>(&store, log, 1..=50, None, &mut |_, _| Ok(())).await;
+    let read = operations::read::<ArchiveError>(&store, log, 1..=50, None, &mut |_, _| Ok(())).await;
     let why = read.unwrap_err().to_string();
     assert!(
         why.contains("gap from operation 31 to 50") && why.contains("--first 51"),

@@ -2,18 +2,18 @@
 
 use super::attributes::{archive_as_released, cluster, prepare, replay};
 use super::{CLUSTER, archive, store, store_snapshot};
-use crate::restore::{Erasure, Target};
-use crate::{Store, retention, segment};
+use crate::restore::{RestoreErasure, RestoreTarget};
+use crate::{ArchiveStore, retention, segment};
 
-fn erasure(subjects: &[&str], indexes: &[u64]) -> Erasure {
-    Erasure {
+fn erasure(subjects: &[&str], indexes: &[u64]) -> RestoreErasure {
+    RestoreErasure {
         subjects: subjects.iter().map(ToString::to_string).collect(),
         indexes: indexes.iter().copied().collect(),
     }
 }
 
 /// Operations from 8 on have attributes, and 13 to 15 are one submission.
-async fn archived(executor: &'static str) -> Store {
+async fn archived(executor: &'static str) -> ArchiveStore {
     let (_, store) = store();
     for index in [12, 22, 30] {
         archive(&cluster(index, 8, executor), &store).await;
@@ -25,7 +25,7 @@ async fn archived(executor: &'static str) -> Store {
 #[tokio::test]
 async fn hashes_are_those_of_a_log_that_never_had_the_data() {
     let store = archived("log").await;
-    let mut restore = prepare(&store, Target::Last).await;
+    let mut restore = prepare(&store, RestoreTarget::Last).await;
     restore
         .erase(erasure(&["orders/14"], &[3, 14, 18]))
         .await
@@ -35,7 +35,7 @@ async fn hashes_are_those_of_a_log_that_never_had_the_data() {
         crate::object::ArchivePosition::default(),
         |before, operation| {
             let is_erased = [3, 14, 18].contains(&operation.position.index);
-            segment::next(
+            segment::next_position(
                 before,
                 operation.term,
                 if is_erased { b"erased" } else { &operation.data },
@@ -50,7 +50,7 @@ async fn hashes_are_those_of_a_log_that_never_had_the_data() {
 async fn hashes_of_operations_that_are_not_restored_are_replaced() {
     let store = archived("log").await;
     let hashes = async |erasure, omits_history| {
-        let mut restore = prepare(&store, Target::Last).await;
+        let mut restore = prepare(&store, RestoreTarget::Last).await;
         if omits_history {
             restore.omit_history();
         }
@@ -85,11 +85,11 @@ async fn an_erasure_that_could_miss_its_data_is_refused() {
             "no subjects of the operations from 31 to 33",
         ),
     ] {
-        let refusal = prepare(store, Target::Last)
+        let rejection = prepare(store, RestoreTarget::Last)
             .await
             .erase(erasure)
             .await
             .unwrap_err();
-        assert!(refusal.to_string().contains(part), "{refusal}");
+        assert!(rejection.to_string().contains(part), "{rejection}");
     }
 }

@@ -6,12 +6,12 @@ use crate::{object::HEAD_BYTES, retention};
 pub(super) const HOUR: i64 = 3_600_000;
 
 pub(super) async fn run(
-    cluster: &Cluster,
-    store: &Store,
-    settings: Settings,
+    cluster: &MockArchiveSource,
+    store: &ArchiveStore,
+    settings: ArchiverConfig,
     wall: impl Fn() -> i64,
-) -> Vec<Event> {
-    let archiver = Archiver {
+) -> Vec<ArchiverEvent> {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings,
@@ -24,24 +24,24 @@ pub(super) async fn run(
 }
 
 /// Ten operations and a snapshot at each of the hours 1, 2 and 3.
-pub(super) async fn three_hours() -> (Arc<Memory>, Store) {
+pub(super) async fn three_hours() -> (Arc<InMemoryObjectStore>, ArchiveStore) {
     let (objects, store) = store();
     for hour in 1..=3_i64 {
-        let cluster = Cluster::new(10 * hour.unsigned_abs(), 1, "log");
+        let cluster = MockArchiveSource::new(10 * hour.unsigned_abs(), 1, "log");
         run(&cluster, &store, settings(true), || hour * HOUR).await;
     }
     (objects, store)
 }
 
-pub(super) fn live(operations: u64) -> Cluster {
-    Cluster {
+pub(super) fn live(operations: u64) -> MockArchiveSource {
+    MockArchiveSource {
         is_live: true,
-        ..Cluster::new(operations, 1, "log")
+        ..MockArchiveSource::new(operations, 1, "log")
     }
 }
 
-pub(super) async fn target(store: &Store, target: Target) -> Result<u64, String> {
-    let restore = Restore::prepare(store, CLUSTER, target).await;
+pub(super) async fn target(store: &ArchiveStore, target: RestoreTarget) -> Result<u64, String> {
+    let restore = ArchiveRestore::prepare(store, CLUSTER, target).await;
     restore
         .map(|restore| restore.target.index)
         .map_err(|error| error.to_string())
@@ -50,14 +50,20 @@ pub(super) async fn target(store: &Store, target: Target) -> Result<u64, String>
 #[tokio::test(start_paused = true)]
 async fn full_store_is_a_single_failure_and_changes_no_times() {
     let start = Instant::now();
-    let (_, store) = store_with(Memory {
+    let (_, store) = store_with(InMemoryObjectStore {
         full_until: Some(start + Duration::from_mins(10)),
-        ..Memory::default()
+        ..InMemoryObjectStore::default()
     });
     let wall = || i64::try_from(start.elapsed().as_millis()).unwrap();
     let events = run(&live(20), &store, settings(false), wall).await;
-    assert!(events.iter().any(|event| matches!(event, Event::Failing(_))));
-    let sessions = events.iter().filter(|event| matches!(event, Event::Begun(..)));
+    assert!(
+        events
+            .iter()
+            .any(|event| matches!(event, ArchiverEvent::Failing(_)))
+    );
+    let sessions = events
+        .iter()
+        .filter(|event| matches!(event, ArchiverEvent::Begun(..)));
     assert_eq!(
         sessions.count(),
         1,
@@ -69,9 +75,9 @@ async fn full_store_is_a_single_failure_and_changes_no_times() {
 #[tokio::test]
 async fn size_grows_with_each_segment() {
     let (_, store) = store();
-    archive(&Cluster::new(10, 1, "log"), &store).await;
-    let events = archive(&Cluster::new(20, 1, "log"), &store).await;
-    assert!(events.contains(&Event::Size(store.contents(CLUSTER).await.unwrap().bytes)));
+    archive(&MockArchiveSource::new(10, 1, "log"), &store).await;
+    let events = archive(&MockArchiveSource::new(20, 1, "log"), &store).await;
+    assert!(events.contains(&ArchiverEvent::Size(store.contents(CLUSTER).await.unwrap().bytes)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +86,7 @@ async fn jumps_of_the_clock_delete_nothing_and_leave_no_gap() {
         let (_, store) = three_hours().await;
         let start = Instant::now();
         let wall = || 4 * HOUR + if start.elapsed().as_secs() < 30 { 0 } else { jump };
-        let keeping = Settings {
+        let keeping = ArchiverConfig {
             keep: Some(Duration::from_hours(24)),
             ..settings(false)
         };
@@ -94,8 +100,8 @@ async fn retention_does_not_rely_on_a_corrupt_snapshot() {
     let (objects, store) = three_hours().await;
     let part = names::data(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[1], 0);
     objects.objects().insert(part.clone(), "corrupt".into());
-    let refused = retention::apply(&store, CLUSTER, 2 * HOUR).await.unwrap_err();
-    assert!(refused.to_string().contains(&part), "{refused}");
+    let rejected = retention::apply(&store, CLUSTER, 2 * HOUR).await.unwrap_err();
+    assert!(rejected.to_string().contains(&part), "{rejected}");
     assert_eq!(verified(&store).await.0, 30);
 }
 
@@ -104,7 +110,13 @@ async fn corrupt_manifest_stops_neither_archiver_nor_retention() {
     let (objects, store) = three_hours().await;
     let newest = names::manifest(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[2]);
     objects.objects().insert(newest, "corrupt".into());
-    run(&Cluster::new(40, 1, "log"), &store, settings(true), || 4 * HOUR).await;
+    run(
+        &MockArchiveSource::new(40, 1, "log"),
+        &store,
+        settings(true),
+        || 4 * HOUR,
+    )
+    .await;
     retention::apply(&store, CLUSTER, 4 * HOUR).await.unwrap();
     assert_eq!(verified(&store).await, (10, 1, Vec::new()));
 }
@@ -132,7 +144,13 @@ async fn time_in_a_lost_segment_does_not_select_an_earlier_operation() {
 #[tokio::test]
 async fn time_in_a_gap_is_refused_and_time_after_it_selects_its_snapshot() {
     let (_, store) = three_hours().await;
-    run(&Cluster::new(50, 45, "log"), &store, settings(true), || 5 * HOUR).await;
+    run(
+        &MockArchiveSource::new(50, 45, "log"),
+        &store,
+        settings(true),
+        || 5 * HOUR,
+    )
+    .await;
     assert_eq!(target(&store, at_millis(3 * HOUR)).await, Ok(30));
     let why = target(&store, at_millis(4 * HOUR)).await.unwrap_err();
     assert!(
@@ -145,7 +163,7 @@ async fn time_in_a_gap_is_refused_and_time_after_it_selects_its_snapshot() {
 #[tokio::test]
 async fn chains_without_snapshots_are_not_offered() {
     let (objects, store) = three_hours().await;
-    archive(&Cluster::new(50, 45, "log"), &store).await;
+    archive(&MockArchiveSource::new(50, 45, "log"), &store).await;
     objects.objects().retain(|name, _| !name.ends_with("manifest"));
     let view = inventory::view(&store, CLUSTER).await.unwrap();
     let offered: Vec<_> = view.chains.iter().map(|chain| chain.restorable_from).collect();
@@ -158,13 +176,15 @@ async fn corruption_between_snapshot_and_target_is_refused_for_every_executor() 
     for executor in ["log", "state-machine"] {
         let (objects, store) = store();
         for operations in [10, 20, 30] {
-            archive(&Cluster::new(operations, 1, executor), &store).await;
+            archive(&MockArchiveSource::new(operations, 1, executor), &store).await;
         }
         let name = names::log(CLUSTER, 11);
         objects.flip(&name, 100);
         let directory = tempfile::tempdir().unwrap();
         let mut disk = FileDisk::open(directory.path()).unwrap();
-        let restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();
+        let restore = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Last)
+            .await
+            .unwrap();
         let written = restore
             .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
             .await;
@@ -177,10 +197,12 @@ async fn corruption_between_snapshot_and_target_is_refused_for_every_executor() 
 async fn corruption_before_the_snapshot_prevents_only_a_restore_with_history() {
     let (objects, store) = store();
     for operations in [10, 20] {
-        archive(&Cluster::new(operations, 1, "log"), &store).await;
+        archive(&MockArchiveSource::new(operations, 1, "log"), &store).await;
     }
     for omits_history in [false, true] {
-        let mut restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();
+        let mut restore = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Last)
+            .await
+            .unwrap();
         if omits_history {
             restore.omit_history();
         }
@@ -199,9 +221,9 @@ async fn corruption_before_the_snapshot_prevents_only_a_restore_with_history() {
 #[tokio::test]
 async fn received_operations_are_archived_without_their_cluster() {
     let (_, store) = store();
-    let cluster = Cluster {
+    let cluster = MockArchiveSource {
         is_lost: true,
-        ..Cluster::new(20, 1, "log")
+        ..MockArchiveSource::new(20, 1, "log")
     };
     assert_eq!(failure(&cluster, &store).await, "no replicator answers");
     assert_eq!(verified(&store).await.0, 20);

@@ -1,4 +1,4 @@
-//! Snapshots and the log belong together: the archiver writes no snapshot without its operations, and none of another history.
+//! Snapshots and the log belong together: the archiver writes no snapshot without its operations, and none of a diverged history.
 
 use super::{
     corruption::offered,
@@ -6,14 +6,16 @@ use super::{
     *,
 };
 
-fn no_snapshot(events: &[Event]) -> String {
-    let failed = events.iter().find(|event| matches!(event, Event::NoSnapshot(_)));
+fn no_snapshot(events: &[ArchiverEvent]) -> String {
+    let failed = events
+        .iter()
+        .find(|event| matches!(event, ArchiverEvent::NoSnapshot(_)));
     format!("{:?}", failed.expect("a snapshot has failed"))
 }
 
 /// Runs an archiver concurrently with `meanwhile`, and then ends it like kill -9.
-async fn kill_after(cluster: &Cluster, store: &Store, meanwhile: impl Future<Output = ()>) {
-    let archiver = Archiver {
+async fn kill_after(cluster: &MockArchiveSource, store: &ArchiveStore, meanwhile: impl Future<Output = ()>) {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings: settings(false),
@@ -30,9 +32,9 @@ async fn kill_after(cluster: &Cluster, store: &Store, meanwhile: impl Future<Out
 async fn cluster_that_was_set_back_is_refused() {
     let (_, store) = three_hours().await;
     let before = store.contents(CLUSTER).await.unwrap();
-    let mut other = Cluster::new(30, 1, "log");
+    let mut other = MockArchiveSource::new(30, 1, "log");
     other.log.last_mut().unwrap().position.running_hash ^= 1;
-    for cluster in [Cluster::new(25, 1, "log"), other] {
+    for cluster in [MockArchiveSource::new(25, 1, "log"), other] {
         let why = failure(&cluster, &store).await;
         assert!(
             why.contains("operation 30") && why.contains("another URL"),
@@ -74,7 +76,7 @@ async fn snapshot_shows_that_the_last_segments_are_missing() {
         let name = names::log(CLUSTER, lost[0]);
         assert!(verified(&store).await.2[0].starts_with(&name), "{lost:?}");
         assert_eq!(offered(&store).await.0, ranges);
-        let why = target(&store, Target::Last).await.unwrap_err();
+        let why = target(&store, RestoreTarget::Last).await.unwrap_err();
         assert!(why.contains(&name) && why.contains("--at 30"), "{why}");
     }
 }
@@ -87,7 +89,13 @@ async fn corrupt_part_without_its_manifest_is_not_published_again() {
     let manifest = names::manifest(CLUSTER, newest);
     objects.flip(&part, 3);
     objects.objects().remove(&manifest);
-    let events = run(&Cluster::new(30, 1, "log"), &store, settings(true), || 9 * HOUR).await;
+    let events = run(
+        &MockArchiveSource::new(30, 1, "log"),
+        &store,
+        settings(true),
+        || 9 * HOUR,
+    )
+    .await;
     let why = no_snapshot(&events);
     assert!(why.contains(&part) && why.contains("whole directory"), "{why}");
     assert!(!objects.objects().contains_key(&manifest));

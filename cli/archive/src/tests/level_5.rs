@@ -7,20 +7,20 @@ use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, sna
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{attributes::prepare, *};
-use crate::{object::Encoding, restore::Erasure};
+use crate::{object::SegmentEncoding, restore::RestoreErasure};
 
 /// A cluster that retains all operations. Each has 4 KiB, so a block has eight.
-fn cluster(operations: u64, executor: &'static str) -> Cluster {
-    Cluster {
+fn cluster(operations: u64, executor: &'static str) -> MockArchiveSource {
+    MockArchiveSource {
         log: segment::tests::with_data(operations, |index| format!("{index:04}").repeat(1_024).into()),
         retains_all: Mutex::new(Some(true)),
         level: Some(FeatureLevel::CHUNKS),
-        ..Cluster::new(0, 1, executor)
+        ..MockArchiveSource::new(0, 1, executor)
     }
 }
 
 /// Segments and snapshots end with these operations. One segment is too short for its block to be copied.
-async fn archived(executor: &'static str) -> (Arc<Memory>, Store) {
+async fn archived(executor: &'static str) -> (Arc<InMemoryObjectStore>, ArchiveStore) {
     let (objects, store) = store();
     for index in [22, 50, 52, 90] {
         archive(&cluster(index, executor), &store).await;
@@ -42,7 +42,7 @@ fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::Operation>, Rep
     let (snapshots, _) = Snapshots::open(disk).unwrap();
     let mut state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]));
     if let Some(base) = snapshots.manifests().find(|it| it.index == compacted) {
-        let offset = Metadata::decode(&base.metadata).unwrap().state_bytes;
+        let offset = NodeSnapshotMetadata::decode(&base.metadata).unwrap().state_bytes;
         let mut decoder = Decoder::new(compacted);
         decoder.push(snapshots.read_now(disk, compacted, offset).unwrap());
         state = decoder.finish().unwrap();
@@ -61,7 +61,7 @@ fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::Operation>, Rep
 }
 
 /// Restores in both ways, and compares the results. Returns the number of operations that stay in the node's log.
-async fn compare(restore: &Restore<'_>) -> usize {
+async fn compare(restore: &ArchiveRestore<'_>) -> usize {
     let (_directory, mut alone) = empty_disk();
     let (_directory, mut node) = empty_disk();
     let (_directory, mut replicator) = empty_disk();
@@ -122,7 +122,7 @@ async fn segments_are_compressed_only_once_a_node_has_reported_level_5() {
         (40, None, true),
     ] {
         archive(
-            &Cluster {
+            &MockArchiveSource {
                 level,
                 ..cluster(last, "log")
             },
@@ -130,14 +130,14 @@ async fn segments_are_compressed_only_once_a_node_has_reported_level_5() {
         )
         .await;
         let head = head_at(&store, last).await;
-        assert_eq!(head.encoding != Encoding::Basic, is_compressed, "{last}");
+        assert_eq!(head.encoding != SegmentEncoding::Basic, is_compressed, "{last}");
         assert_eq!(
-            prepare(&store, Target::Last).await.can_move_history(),
+            prepare(&store, RestoreTarget::Last).await.can_move_history(),
             is_compressed
         );
     }
     assert_eq!(verified(&store).await, (40, 1, Vec::new()));
-    assert_eq!(compare(&prepare(&store, Target::Last).await).await, 0);
+    assert_eq!(compare(&prepare(&store, RestoreTarget::Last).await).await, 0);
 }
 
 #[tokio::test]
@@ -145,10 +145,10 @@ async fn a_moved_history_equals_the_log_of_a_node_that_is_restored_alone() {
     for (executor, in_node) in [("log", 0), ("state-machine", 77 - 52)] {
         let (objects, store) = archived(executor).await;
         for is_whole in [true, false] {
-            let restore = prepare(&store, Target::Index(77)).await;
+            let restore = prepare(&store, RestoreTarget::Index(77)).await;
             assert_eq!(restore.whole_history_after() == Some(0), is_whole);
             assert_eq!(compare(&restore).await, in_node);
-            assert_eq!(compare(&prepare(&store, Target::Last).await).await, 0);
+            assert_eq!(compare(&prepare(&store, RestoreTarget::Last).await).await, 0);
             objects
                 .objects()
                 .retain(|name, _| !name.ends_with("log/00000000000000000001"));
@@ -160,10 +160,10 @@ async fn a_moved_history_equals_the_log_of_a_node_that_is_restored_alone() {
 async fn no_block_with_an_erased_operation_is_copied() {
     let (_, store) = archived("log").await;
     for index in [1, 8, 34] {
-        let mut restore = prepare(&store, Target::Last).await;
-        let erasure = Erasure {
+        let mut restore = prepare(&store, RestoreTarget::Last).await;
+        let erasure = RestoreErasure {
             indexes: [index].into(),
-            ..Erasure::default()
+            ..RestoreErasure::default()
         };
         restore.erase(erasure).await.unwrap();
         compare(&restore).await;
@@ -171,12 +171,12 @@ async fn no_block_with_an_erased_operation_is_copied() {
 }
 
 /// A disk on a volume of 8 MiB, which fails once it has used up the operations that it shares with another.
-struct Limited<'a> {
+struct FailingRestoreDisk<'a> {
     disk: &'a mut FileDisk,
     left: &'a AtomicU64,
 }
 
-impl Disk for Limited<'_> {
+impl Disk for FailingRestoreDisk<'_> {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         if self.left.load(Ordering::Relaxed) == 0 {
             let read = Op::Read {
@@ -207,12 +207,13 @@ impl Disk for Limited<'_> {
 #[tokio::test]
 async fn an_interrupted_restore_leaves_no_node_and_can_be_recognized() {
     let (_, store) = archived("log").await;
-    let restore = prepare(&store, Target::Index(10)).await;
+    let restore = prepare(&store, RestoreTarget::Index(10)).await;
     for steps in 0..100 {
         let left = &AtomicU64::new(steps);
         let (_directory, mut node) = empty_disk();
         let (directory, mut replicator) = empty_disk();
-        let [mut first, mut second] = [&mut node, &mut replicator].map(|disk| Limited { disk, left });
+        let [mut first, mut second] =
+            [&mut node, &mut replicator].map(|disk| FailingRestoreDisk { disk, left });
         let written = restore
             .write_moved(&mut first, &mut second, member(), &mut rand::rng(), &mut |_| {})
             .await;
@@ -230,10 +231,10 @@ async fn an_interrupted_restore_leaves_no_node_and_can_be_recognized() {
 async fn the_latest_operations_have_to_fit_a_volume_without_compression() {
     let (objects, store) = archived("log").await;
     objects.objects().remove(&names::retain_all(CLUSTER));
-    let restore = prepare(&store, Target::Last).await;
+    let restore = prepare(&store, RestoreTarget::Last).await;
     assert!(!restore.can_move_history());
     let (_directory, mut disk) = empty_disk();
-    let mut small = Limited {
+    let mut small = FailingRestoreDisk {
         disk: &mut disk,
         left: &AtomicU64::new(u64::MAX),
     };

@@ -35,16 +35,19 @@ use raftlog_storage::{FileDisk, Visit, Wal, WalOptions, identity::Identity};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Archiver, Error, Event, Settings, Store,
-    consumers::Exported,
-    delivery::Progress,
+    ArchiveError, ArchiveStore, ArchiverConfig, ArchiverEvent, ClusterArchiver,
+    backend::{ArchiveFuture, CreateObjectOutcome, ObjectStoreBackend, ReplaceObjectOutcome},
+    consumers::ExportedConsumerTable,
+    delivery::ExecutorProgressRecord,
     inventory, names,
-    object::{ArchivePosition, Head},
-    objects::{ArchiveFuture, Created, Objects, Replaced},
-    restore::{Restore, Target},
-    segment::{self, Operation},
-    snapshot::{Metadata, Pending},
-    source::{Data, Dropped, Found, Next, Operations, Source, Taken, Until},
+    object::{ArchiveObjectHead, ArchivePosition},
+    restore::{ArchiveRestore, RestoreTarget},
+    segment::{self, ArchivedOperation},
+    snapshot::{NodeSnapshotMetadata, UnarchivedSnapshot},
+    source::{
+        ArchiveSource, DroppedOperations, SnapshotDataStream, SourceClusterInfo, SourceOperationStream,
+        SourceReadEvent, SourceReadLimit, SourceSnapshotInfo,
+    },
     verify,
 };
 
@@ -52,29 +55,29 @@ const CLUSTER: u64 = 0xc1;
 const STATE: &[u8] = b"the state of a state machine";
 
 /// A cluster whose replicators hold the operations from `first` on.
-struct Cluster {
-    log: Vec<Operation>,
+struct MockArchiveSource {
+    log: Vec<ArchivedOperation>,
     first: u64,
     executor: &'static str,
     /// Readers wait for more operations after the last.
     is_live: bool,
     /// Readers fail after the last operation.
     is_lost: bool,
-    /// A replicator does not answer.
-    has_silent_replicator: bool,
+    /// A replicator does not respond.
+    has_unreachable_replicator: bool,
     /// The replicators say that they have dropped the operations up to this index, if they name any.
     dropped: Option<u64>,
     /// The last operation in a snapshot, if that is not the last of the log.
-    snapshot: Option<Operation>,
+    snapshot: Option<ArchivedOperation>,
     /// `None` if no replicator says it.
     retains_all: Mutex<Option<bool>>,
-    table: Option<Exported>,
-    progress: Option<Progress>,
+    table: Option<ExportedConsumerTable>,
+    progress: Option<ExecutorProgressRecord>,
     /// The feature level that nodes report, and that the cluster has had from its first operation on.
     level: Option<FeatureLevel>,
 }
 
-impl Cluster {
+impl MockArchiveSource {
     fn new(operations: u64, first: u64, executor: &'static str) -> Self {
         Self {
             log: segment::tests::operations(ArchivePosition::default(), operations, 0),
@@ -82,7 +85,7 @@ impl Cluster {
             executor,
             is_live: false,
             is_lost: false,
-            has_silent_replicator: false,
+            has_unreachable_replicator: false,
             dropped: None,
             snapshot: None,
             retains_all: Mutex::new(Some(false)),
@@ -97,15 +100,15 @@ impl Cluster {
         first.map_or(0, |first| first.position.index)
     }
 
-    fn last(&self) -> &Operation {
+    fn last(&self) -> &ArchivedOperation {
         self.log.last().unwrap()
     }
 }
 
-struct Reader(Mutex<Vec<Result<Next, Error>>>);
+struct MockOperationStream(Mutex<Vec<Result<SourceReadEvent, ArchiveError>>>);
 
-impl Operations for Reader {
-    async fn next(&mut self) -> Result<Next, Error> {
+impl SourceOperationStream for MockOperationStream {
+    async fn next(&mut self) -> Result<SourceReadEvent, ArchiveError> {
         // Lets the other archiver run.
         tokio::task::yield_now().await;
         let next = self.0.lock().unwrap().pop();
@@ -116,20 +119,20 @@ impl Operations for Reader {
     }
 }
 
-struct Pieces(Vec<Bytes>);
+struct MockSnapshotStream(Vec<Bytes>);
 
-impl Data for Pieces {
-    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+impl SnapshotDataStream for MockSnapshotStream {
+    async fn next(&mut self) -> Result<Option<Bytes>, ArchiveError> {
         Ok(self.0.pop())
     }
 }
 
-impl Source for Cluster {
-    type Operations = Reader;
-    type Data = Pieces;
+impl ArchiveSource for MockArchiveSource {
+    type Operations = MockOperationStream;
+    type Data = MockSnapshotStream;
 
-    async fn cluster(&self) -> Result<Found, Error> {
-        Ok(Found {
+    async fn cluster(&self) -> Result<SourceClusterInfo, ArchiveError> {
+        Ok(SourceClusterInfo {
             cluster: CLUSTER,
             committed: self.last().position,
             attributes_from: self.attributes_from(),
@@ -140,19 +143,19 @@ impl Source for Cluster {
         *self.retains_all.lock().unwrap()
     }
 
-    async fn dropped(&self, _cluster: u64, _next: u64) -> Dropped {
+    async fn dropped(&self, _cluster: u64, _next: u64) -> DroppedOperations {
         let mut positions = self.log.iter().map(|operation| operation.position);
-        Dropped {
+        DroppedOperations {
             last: positions.find(|position| Some(position.index) == self.dropped),
-            doubt: self
-                .has_silent_replicator
+            may_be_held: self
+                .has_unreachable_replicator
                 .then(|| "a replicator does not answer".to_owned()),
         }
     }
 
-    fn operations(&self, _cluster: u64, from: u64, until: Until) -> Reader {
+    fn operations(&self, _cluster: u64, from: u64, until: SourceReadLimit) -> MockOperationStream {
         if from < self.first {
-            return Reader(Mutex::new(vec![Ok(Next::NoLongerHeld)]));
+            return MockOperationStream(Mutex::new(vec![Ok(SourceReadEvent::NoLongerHeld)]));
         }
         let later: Vec<_> = self
             .log
@@ -163,38 +166,43 @@ impl Source for Cluster {
             let logged = batch
                 .iter()
                 .map(|&operation| LoggedOperation::from(operation.clone()));
-            Ok(Next::Operations(logged.collect()))
+            Ok(SourceReadEvent::Operations(logged.collect()))
         });
         let end = if self.is_lost {
-            Some(Err(Error::temporary("no replicator answers")))
+            Some(Err(ArchiveError::temporary("no replicator answers")))
         } else {
-            (until == Until::Current || !self.is_live).then_some(Ok(Next::End))
+            (until == SourceReadLimit::Current || !self.is_live).then_some(Ok(SourceReadEvent::End))
         };
         let mut next: Vec<_> = batches.chain(end).collect();
         next.reverse();
-        Reader(Mutex::new(next))
+        MockOperationStream(Mutex::new(next))
     }
 
-    async fn consumers(&self, _cluster: u64, known: u64) -> Result<Option<Exported>, Error> {
+    async fn consumers(
+        &self,
+        _cluster: u64,
+        known: u64,
+    ) -> Result<Option<ExportedConsumerTable>, ArchiveError> {
         Ok(self.table.clone().filter(|table| table.revision > known))
     }
 
-    async fn level(&self, _: u64) -> Option<crate::level::Reached> {
-        self.level.map(|level| crate::level::Reached { index: 1, level })
+    async fn level(&self, _: u64) -> Option<crate::level::ReachedFeatureLevel> {
+        self.level
+            .map(|level| crate::level::ReachedFeatureLevel { index: 1, level })
     }
 
-    async fn progress(&self, _cluster: u64) -> Option<Progress> {
+    async fn progress(&self, _cluster: u64) -> Option<ExecutorProgressRecord> {
         self.progress
     }
 
-    async fn snapshot(&self) -> Result<(Taken, Pieces), Error> {
+    async fn snapshot(&self) -> Result<(SourceSnapshotInfo, MockSnapshotStream), ArchiveError> {
         let last = self.snapshot.as_ref().unwrap_or(self.last());
         let mut data = if self.executor == "state-machine" {
             STATE.to_vec()
         } else {
             b"kind".to_vec()
         };
-        let metadata = Metadata {
+        let metadata = NodeSnapshotMetadata {
             position: last.position,
             term: last.term,
             state_bytes: data.len() as u64,
@@ -225,7 +233,7 @@ impl Source for Cluster {
             replicated_state.feature_level = FeatureLevel::OUTPUTS;
         }
         replicated_state.encode(&mut data);
-        let taken = Taken {
+        let taken = SourceSnapshotInfo {
             position: last.position,
             manifest: SnapshotManifest {
                 last_log_index,
@@ -238,16 +246,16 @@ impl Source for Cluster {
         };
         let mut pieces: Vec<_> = data.chunks(10).map(Bytes::copy_from_slice).collect();
         pieces.reverse();
-        Ok((taken, Pieces(pieces)))
+        Ok((taken, MockSnapshotStream(pieces)))
     }
 }
 
-fn at_millis(time: i64) -> Target {
-    Target::Time(time * 1000)
+fn at_millis(time: i64) -> RestoreTarget {
+    RestoreTarget::Time(time * 1000)
 }
 
 /// The head of the object of the log that has this operation.
-async fn head_at(store: &Store, index: u64) -> Head {
+async fn head_at(store: &ArchiveStore, index: u64) -> ArchiveObjectHead {
     let listed = store.contents(CLUSTER).await.unwrap().containing(index);
     store.read_head(CLUSTER, listed.unwrap()).await.unwrap()
 }
@@ -264,7 +272,7 @@ fn member() -> Member {
 
 /// Objects in memory.
 #[derive(Debug, Default)]
-struct Memory {
+struct InMemoryObjectStore {
     objects: Mutex<BTreeMap<String, Bytes>>,
     /// Each object is created, but the first response is lost.
     loses_responses: bool,
@@ -280,7 +288,7 @@ struct Memory {
     reads: AtomicU64,
 }
 
-impl Memory {
+impl InMemoryObjectStore {
     fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
         self.objects.lock().unwrap()
     }
@@ -293,47 +301,56 @@ impl Memory {
     }
 }
 
-impl Objects for Memory {
+impl ObjectStoreBackend for InMemoryObjectStore {
     fn url(&self) -> &'static str {
         "memory:///backups"
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome> {
         let mut objects = self.objects();
         let created = if objects.contains_key(name) && !self.overwrites {
-            Ok(Created::Before)
-        } else if name != names::CHECK && self.full_until.is_some_and(|until| Instant::now() < until) {
-            Err(Error::temporary("it is full"))
+            Ok(CreateObjectOutcome::AlreadyExists)
+        } else if name != names::CREATE_ONLY_CHECK
+            && self.full_until.is_some_and(|until| Instant::now() < until)
+        {
+            Err(ArchiveError::temporary("it is full"))
         } else {
             objects.insert(name.to_owned(), object);
             if self.loses_responses {
-                Err(Error::temporary("no response"))
+                Err(ArchiveError::temporary("no response"))
             } else {
-                Ok(Created::Now)
+                Ok(CreateObjectOutcome::Created)
             }
         };
         Box::pin(async { created })
     }
 
-    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+    fn replace<'a>(
+        &'a self,
+        name: &'a str,
+        old: Bytes,
+        new: Bytes,
+    ) -> ArchiveFuture<'a, ReplaceObjectOutcome> {
         Box::pin(async move {
             // Lets the other archiver run.
             tokio::task::yield_now().await;
             if self.is_locked.load(Ordering::Relaxed) {
-                return Err(Error::temporary("it is locked"));
+                return Err(ArchiveError::temporary("it is locked"));
             }
             if self.objects().get(name) != Some(&old) {
-                return Ok(Replaced::Conflict);
+                return Ok(ReplaceObjectOutcome::Conflict);
             }
             self.objects().insert(name.to_owned(), new);
-            Ok(Replaced::Now)
+            Ok(ReplaceObjectOutcome::Replaced)
         })
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if self.cold.lock().unwrap().contains(name) {
-            return Box::pin(async move { Err(Error::unavailable(format!("{name} is in cold storage"))) });
+            return Box::pin(
+                async move { Err(ArchiveError::unavailable(format!("{name} is in cold storage"))) },
+            );
         }
         let length = usize::try_from(bytes_max).unwrap();
         let object = self
@@ -374,17 +391,17 @@ impl Objects for Memory {
     }
 }
 
-fn store_with(memory: Memory) -> (Arc<Memory>, Store) {
+fn store_with(memory: InMemoryObjectStore) -> (Arc<InMemoryObjectStore>, ArchiveStore) {
     let objects = Arc::new(memory);
-    (Arc::clone(&objects), Store::new(objects))
+    (Arc::clone(&objects), ArchiveStore::new(objects))
 }
 
-fn store() -> (Arc<Memory>, Store) {
-    store_with(Memory::default())
+fn store() -> (Arc<InMemoryObjectStore>, ArchiveStore) {
+    store_with(InMemoryObjectStore::default())
 }
 
-fn settings(once: bool) -> Settings {
-    Settings {
+fn settings(once: bool) -> ArchiverConfig {
+    ArchiverConfig {
         flush_interval: Duration::from_mins(1),
         snapshot_every: Duration::from_hours(1),
         keep: None,
@@ -394,8 +411,8 @@ fn settings(once: bool) -> Settings {
 }
 
 /// Archives the whole log, and returns the events.
-async fn archive(cluster: &Cluster, store: &Store) -> Vec<Event> {
-    let archiver = Archiver {
+async fn archive(cluster: &MockArchiveSource, store: &ArchiveStore) -> Vec<ArchiverEvent> {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings: settings(true),
@@ -410,8 +427,8 @@ async fn archive(cluster: &Cluster, store: &Store) -> Vec<Event> {
 }
 
 /// The error of a single run.
-async fn failure(cluster: &Cluster, store: &Store) -> String {
-    let archiver = Archiver {
+async fn failure(cluster: &MockArchiveSource, store: &ArchiveStore) -> String {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings: settings(true),
@@ -422,16 +439,16 @@ async fn failure(cluster: &Cluster, store: &Store) -> String {
 }
 
 /// Archives a snapshot without regard to the log.
-async fn store_snapshot(cluster: &Cluster, store: &Store) {
-    let pending = Pending::take(cluster, CLUSTER).await.unwrap();
+async fn store_snapshot(cluster: &MockArchiveSource, store: &ArchiveStore) {
+    let pending = UnarchivedSnapshot::take(cluster, CLUSTER).await.unwrap();
     pending
-        .archive(store, 1000, crate::snapshot::Place::AfterGap)
+        .archive(store, 1000, crate::snapshot::SnapshotPlacement::AfterGap)
         .await
         .unwrap();
 }
 
 /// The operations and problems that `verify` finds.
-async fn verified(store: &Store) -> (u64, u64, Vec<String>) {
+async fn verified(store: &ArchiveStore) -> (u64, u64, Vec<String>) {
     let verified = verify::verify(store, CLUSTER, &mut |_| {}).await.unwrap();
     (verified.operations, verified.snapshots, verified.problems)
 }
@@ -439,13 +456,13 @@ async fn verified(store: &Store) -> (u64, u64, Vec<String>) {
 #[tokio::test]
 async fn two_archivers_write_one_chain() {
     let (_, store) = store();
-    let shorter = Cluster::new(20, 1, "log");
-    let longer = Cluster::new(50, 1, "log");
+    let shorter = MockArchiveSource::new(20, 1, "log");
+    let longer = MockArchiveSource::new(50, 1, "log");
     Box::pin(join(archive(&longer, &store), archive(&shorter, &store))).await;
     let events = archive(&longer, &store).await;
     assert_eq!(
         events.first(),
-        Some(&Event::Begun(CLUSTER, longer.last().position))
+        Some(&ArchiverEvent::Begun(CLUSTER, longer.last().position))
     );
     assert_eq!(verified(&store).await, (50, 2, Vec::new()));
     let view = inventory::view(&store, CLUSTER).await.unwrap();
@@ -459,12 +476,12 @@ async fn two_archivers_write_one_chain() {
 
 #[tokio::test(start_paused = true)]
 async fn archive_is_complete_although_every_first_response_is_lost() {
-    let (_, store) = store_with(Memory {
+    let (_, store) = store_with(InMemoryObjectStore {
         loses_responses: true,
-        ..Memory::default()
+        ..InMemoryObjectStore::default()
     });
-    let cluster = Cluster::new(20, 1, "log");
-    let archiver = Archiver {
+    let cluster = MockArchiveSource::new(20, 1, "log");
+    let archiver = ClusterArchiver {
         source: &cluster,
         store: &store,
         settings: settings(false),
@@ -473,7 +490,7 @@ async fn archive_is_complete_although_every_first_response_is_lost() {
     // A failure at the start is reported at once.
     assert!(archiver.run(pending(), &mut |_| {}).await.is_err());
     let mut failures = 0;
-    let mut report = |event| failures += u32::from(matches!(event, Event::Failing(_)));
+    let mut report = |event| failures += u32::from(matches!(event, ArchiverEvent::Failing(_)));
     archiver.run(pending(), &mut report).await.unwrap();
     assert_eq!(failures, 1);
     assert_eq!(verified(&store).await.0, 20);
@@ -485,16 +502,16 @@ async fn operations_are_archived_after_long_flush_intervals_and_at_a_stop() {
     for stop_hours in [4, 2] {
         let (_, store) = store();
         // A snapshot would have the operations written at once.
-        archive(&Cluster::new(10, 1, "log"), &store).await;
-        let cluster = Cluster {
+        archive(&MockArchiveSource::new(10, 1, "log"), &store).await;
+        let cluster = MockArchiveSource {
             is_live: true,
-            ..Cluster::new(20, 1, "log")
+            ..MockArchiveSource::new(20, 1, "log")
         };
         let start = Instant::now();
-        let archiver = Archiver {
+        let archiver = ClusterArchiver {
             source: &cluster,
             store: &store,
-            settings: Settings {
+            settings: ArchiverConfig {
                 flush_interval: Duration::from_hours(3),
                 snapshot_every: Duration::from_hours(100),
                 ..settings(false)
@@ -509,9 +526,9 @@ async fn operations_are_archived_after_long_flush_intervals_and_at_a_stop() {
 
 #[tokio::test]
 async fn store_that_overwrites_is_refused() {
-    let (_, store) = store_with(Memory {
+    let (_, store) = store_with(InMemoryObjectStore {
         overwrites: true,
-        ..Memory::default()
+        ..InMemoryObjectStore::default()
     });
     let why = store.check_create_only().await.unwrap_err().to_string();
     assert!(why.contains("overwrites"), "{why}");
@@ -520,10 +537,10 @@ async fn store_that_overwrites_is_refused() {
 #[tokio::test]
 async fn operations_that_the_cluster_dropped_leave_a_gap_that_ends_with_a_snapshot() {
     let (_, store) = store();
-    archive(&Cluster::new(10, 1, "log"), &store).await;
-    let events = archive(&Cluster::new(30, 25, "log"), &store).await;
-    assert!(events.contains(&Event::Missed(11, 30)), "{events:?}");
-    archive(&Cluster::new(35, 25, "log"), &store).await;
+    archive(&MockArchiveSource::new(10, 1, "log"), &store).await;
+    let events = archive(&MockArchiveSource::new(30, 25, "log"), &store).await;
+    assert!(events.contains(&ArchiverEvent::Missed(11, 30)), "{events:?}");
+    archive(&MockArchiveSource::new(35, 25, "log"), &store).await;
     assert_eq!(verified(&store).await, (15, 2, Vec::new()));
     for (index, is_offered) in [
         (1, true),
@@ -534,7 +551,7 @@ async fn operations_that_the_cluster_dropped_leave_a_gap_that_ends_with_a_snapsh
         (35, true),
         (36, false),
     ] {
-        let restore = Restore::prepare(&store, CLUSTER, Target::Index(index)).await;
+        let restore = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Index(index)).await;
         assert_eq!(restore.is_ok(), is_offered, "{index}: {restore:?}");
     }
 }
@@ -543,7 +560,7 @@ async fn operations_that_the_cluster_dropped_leave_a_gap_that_ends_with_a_snapsh
 async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
     let (objects, store) = store();
     for operations in [10, 20, 30] {
-        archive(&Cluster::new(operations, 1, "log"), &store).await;
+        archive(&MockArchiveSource::new(operations, 1, "log"), &store).await;
     }
     let name = |first| names::log(CLUSTER, first);
     let second = store.read(&name(11)).await.unwrap().unwrap();
@@ -566,7 +583,7 @@ async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
             problems.iter().any(|problem| problem.contains(&named)),
             "{case}: {problems:?}"
         );
-        let restore = Restore::prepare(&store, CLUSTER, Target::Index(15)).await;
+        let restore = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Index(15)).await;
         assert!(restore.is_err(), "{case}");
     }
     objects.objects().insert(name(11), second);
@@ -574,10 +591,10 @@ async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
 }
 
 /// Restores to an operation, and returns the entries in the data directory.
-async fn restored(store: &Store, target: Target) -> (Option<Identity>, Vec<Entry>) {
+async fn restored(store: &ArchiveStore, target: RestoreTarget) -> (Option<Identity>, Vec<Entry>) {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    let restore = Restore::prepare(store, CLUSTER, target).await.unwrap();
+    let restore = ArchiveRestore::prepare(store, CLUSTER, target).await.unwrap();
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
         .await;
@@ -593,16 +610,16 @@ async fn restored(store: &Store, target: Target) -> (Option<Identity>, Vec<Entry
     (Identity::load(&mut disk).unwrap(), entries)
 }
 
-/// The snapshot is that of a node whose volume was set back: its operations are others.
+/// The snapshot is that of a node whose volume was rolled back: its operations are others.
 #[tokio::test]
 async fn snapshot_of_another_history_is_not_used() {
     let (_, store) = store();
-    archive(&Cluster::new(10, 1, "state-machine"), &store).await;
-    let mut other = Cluster::new(15, 1, "state-machine");
+    archive(&MockArchiveSource::new(10, 1, "state-machine"), &store).await;
+    let mut other = MockArchiveSource::new(15, 1, "state-machine");
     other.log.last_mut().unwrap().position.running_hash ^= 1;
     store_snapshot(&other, &store).await;
-    archive(&Cluster::new(30, 1, "state-machine"), &store).await;
-    let (_, entries) = restored(&store, Target::Index(20)).await;
+    archive(&MockArchiveSource::new(30, 1, "state-machine"), &store).await;
+    let (_, entries) = restored(&store, RestoreTarget::Index(20)).await;
     assert_eq!(
         entries.first().map(|entry| entry.operation_index),
         Some(OperationIndex(11))
@@ -616,11 +633,11 @@ async fn snapshot_of_another_history_is_not_used() {
 #[tokio::test]
 async fn state_machine_gets_the_operations_after_the_newest_snapshot() {
     let (_, store) = store();
-    let whole = Cluster::new(30, 1, "state-machine");
-    archive(&Cluster::new(10, 1, "state-machine"), &store).await;
+    let whole = MockArchiveSource::new(30, 1, "state-machine");
+    archive(&MockArchiveSource::new(10, 1, "state-machine"), &store).await;
     archive(&whole, &store).await;
     for (target, first, last) in [(9, 1, 9), (25, 11, 25), (10, 11, 10)] {
-        let (identity, entries) = restored(&store, Target::Index(target)).await;
+        let (identity, entries) = restored(&store, RestoreTarget::Index(target)).await;
         let indexes: Vec<_> = entries.iter().map(|entry| entry.operation_index).collect();
         assert_eq!(indexes, (first..=last).map(OperationIndex).collect::<Vec<_>>());
         for entry in &entries {
@@ -646,8 +663,8 @@ async fn state_machine_gets_the_operations_after_the_newest_snapshot() {
 async fn time_selects_the_last_operation_that_was_received_by_then() {
     let (_, store) = store();
     for (operations, time) in [(10, 5000), (20, 3000), (30, 7000)] {
-        let cluster = Cluster::new(operations, 1, "log");
-        let archiver = Archiver {
+        let cluster = MockArchiveSource::new(operations, 1, "log");
+        let archiver = ClusterArchiver {
             source: &cluster,
             store: &store,
             settings: settings(true),
@@ -656,7 +673,7 @@ async fn time_selects_the_last_operation_that_was_received_by_then() {
         archiver.run(pending(), &mut |_| {}).await.unwrap();
     }
     for (time, index) in [(2999, None), (3000, Some(20)), (6999, Some(20)), (7000, Some(30))] {
-        let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
+        let restore = ArchiveRestore::prepare(&store, CLUSTER, at_millis(time)).await;
         assert_eq!(restore.ok().map(|restore| restore.target.index), index, "{time}");
     }
 }
@@ -669,26 +686,26 @@ async fn retention_keeps_every_restore_within_its_period_possible() {
     let mut deleted = 0;
     for day in 1..=10 {
         let now = day * DAY;
-        let cluster = Cluster::new(10 * day.unsigned_abs(), 1, "state-machine");
-        let archiver = Archiver {
+        let cluster = MockArchiveSource::new(10 * day.unsigned_abs(), 1, "state-machine");
+        let archiver = ClusterArchiver {
             source: &cluster,
             store: &store,
-            settings: Settings {
+            settings: ArchiverConfig {
                 keep: Some(Duration::from_hours(72)),
                 ..settings(true)
             },
             wall: || now,
         };
         let mut report = |event| match event {
-            Event::Deleted(objects) => deleted += objects,
-            Event::NotDeleted(error) => panic!("{error}"),
+            ArchiverEvent::Deleted(objects) => deleted += objects,
+            ArchiverEvent::NotDeleted(error) => panic!("{error}"),
             _ => {}
         };
         archiver.run(pending(), &mut report).await.unwrap();
         // From this day on, every time of the last three days can be restored.
         for time in [(now - 3 * DAY).max(DAY), now - DAY / 2, now] {
             if time >= DAY {
-                let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
+                let restore = ArchiveRestore::prepare(&store, CLUSTER, at_millis(time)).await;
                 let index = restore.map(|restore| restore.target.index);
                 assert_eq!(index, Ok(10 * (time / DAY).unsigned_abs()), "day {day}");
             }
@@ -706,9 +723,9 @@ async fn retention_keeps_every_restore_within_its_period_possible() {
         (61, 100, Some(70))
     );
     for index in 70..=100 {
-        let (identity, _) = restored(&store, Target::Index(index)).await;
+        let (identity, _) = restored(&store, RestoreTarget::Index(index)).await;
         assert!(identity.is_some(), "{index}");
     }
-    let too_old = Restore::prepare(&store, CLUSTER, Target::Index(69)).await;
+    let too_old = ArchiveRestore::prepare(&store, CLUSTER, RestoreTarget::Index(69)).await;
     assert!(too_old.is_err());
 }

@@ -4,11 +4,11 @@ use raftlog_application::attributes::Submitter;
 use raftlog_raft::feature::FeatureLevel;
 
 use super::attributes::{cluster, prepare, replay};
-use super::{Cluster, archive, store, store_snapshot};
-use crate::restore::Target;
+use super::{MockArchiveSource, archive, store, store_snapshot};
+use crate::restore::RestoreTarget;
 
 /// The operations from 23 on are outputs.
-fn emitting(operations: u64) -> Cluster {
+fn emitting(operations: u64) -> MockArchiveSource {
     let mut emitting = cluster(operations, 8, "state-machine");
     let mut hash = 0;
     for operation in &mut emitting.log {
@@ -34,7 +34,7 @@ async fn outputs_are_counted_from_a_snapshot_with_or_without_their_feature_level
     }
     archive(&emitting(30), &store).await;
     for (target, outputs) in [(22, 0), (26, 4), (27, 5), (30, 8)] {
-        let (_, state) = replay(&prepare(&store, Target::Index(target)).await).await;
+        let (_, state) = replay(&prepare(&store, RestoreTarget::Index(target)).await).await;
         assert_eq!(state.outputs, outputs, "at operation {target}");
         assert!(outputs == 0 || state.feature_level == FeatureLevel::OUTPUTS);
     }

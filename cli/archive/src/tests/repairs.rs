@@ -7,24 +7,28 @@ use super::{
 };
 
 /// A snapshot after operation 10, and four objects of ten operations, which were received a second apart.
-async fn four_objects() -> (Arc<Memory>, Store) {
+async fn four_objects() -> (Arc<InMemoryObjectStore>, ArchiveStore) {
     let (objects, store) = store();
     for second in 1..=4_i64 {
-        let cluster = Cluster::new(10 * second.unsigned_abs(), 1, "log");
+        let cluster = MockArchiveSource::new(10 * second.unsigned_abs(), 1, "log");
         run(&cluster, &store, settings(true), || 1000 * second).await;
     }
     (objects, store)
 }
 
-fn lose(objects: &Memory, firsts: &[u64]) {
+fn lose(objects: &InMemoryObjectStore, firsts: &[u64]) {
     for first in firsts {
         objects.objects().remove(&names::log(CLUSTER, *first)).unwrap();
     }
 }
 
-/// What the archiver reports about repairs while `meanwhile` runs.
-async fn reports(cluster: &Cluster, store: &Store, meanwhile: impl Future<Output = ()>) -> Vec<String> {
-    let archiver = Archiver {
+/// Returns the archiver's reports about repairs while `meanwhile` runs.
+async fn reports(
+    cluster: &MockArchiveSource,
+    store: &ArchiveStore,
+    meanwhile: impl Future<Output = ()>,
+) -> Vec<String> {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings: settings(false),
@@ -32,10 +36,10 @@ async fn reports(cluster: &Cluster, store: &Store, meanwhile: impl Future<Output
     };
     let mut reports = Vec::new();
     let mut report = |event| match event {
-        Event::Unrestorable(_) => reports.push("unrestorable".to_owned()),
-        Event::Restorable => reports.push("restorable".to_owned()),
-        Event::Repaired(first, last) => reports.push(format!("repaired {first} to {last}")),
-        Event::Snapshot(position) => reports.push(format!("snapshot {}", position.index)),
+        ArchiverEvent::Unrestorable(_) => reports.push("unrestorable".to_owned()),
+        ArchiverEvent::Restorable => reports.push("restorable".to_owned()),
+        ArchiverEvent::Repaired(first, last) => reports.push(format!("repaired {first} to {last}")),
+        ArchiverEvent::Snapshot(position) => reports.push(format!("snapshot {}", position.index)),
         _ => {}
     };
     archiver.run(meanwhile, &mut report).await.unwrap();
@@ -52,11 +56,11 @@ async fn single_run_fills_holes() {
         let (objects, store) = four_objects().await;
         lose(&objects, lost);
         // Its snapshots would not help.
-        let mut cluster = Cluster::new(40, 1, "log");
+        let mut cluster = MockArchiveSource::new(40, 1, "log");
         cluster.snapshot = Some(cluster.log[9].clone());
         let events = run(&cluster, &store, settings(true), || 5000).await;
         assert!(
-            events.contains(&Event::Repaired(repaired.0, repaired.1)),
+            events.contains(&ArchiverEvent::Repaired(repaired.0, repaired.1)),
             "{events:?}"
         );
         assert_eq!(offered(&store).await, (vec![restorable], String::new()));
@@ -68,9 +72,12 @@ async fn single_run_fills_holes() {
 async fn hole_before_the_newest_snapshot_is_filled_and_keeps_the_order_of_times() {
     let (objects, store) = three_hours().await;
     lose(&objects, &[11]);
-    run(&Cluster::new(30, 1, "log"), &store, settings(true), || {
-        3 * HOUR + 1
-    })
+    run(
+        &MockArchiveSource::new(30, 1, "log"),
+        &store,
+        settings(true),
+        || 3 * HOUR + 1,
+    )
     .await;
     assert_eq!(offered(&store).await, (vec![(1, 30)], String::new()));
     assert_eq!(head_at(&store, 11).await.times.latest, 3 * HOUR);
@@ -86,7 +93,7 @@ async fn snapshot_bridges_what_cannot_be_filled() {
             "corrupt" => objects.flip(&name, 30),
             _ => drop(objects.cold.lock().unwrap().insert(name.clone())),
         }
-        let mut cluster = Cluster::new(40, 35, "log");
+        let mut cluster = MockArchiveSource::new(40, 35, "log");
         cluster.snapshot = Some(cluster.log[9].clone());
         let why = failure(&cluster, &store).await;
         assert!(
@@ -95,7 +102,7 @@ async fn snapshot_bridges_what_cannot_be_filled() {
         );
         cluster.snapshot = None;
         archive(&cluster, &store).await;
-        assert_eq!(target(&store, Target::Last).await, Ok(40), "{case}");
+        assert_eq!(target(&store, RestoreTarget::Last).await, Ok(40), "{case}");
     }
 }
 
@@ -107,7 +114,7 @@ async fn running_archiver_reports_a_loss_within_a_minute_and_repairs_it() {
         (1, 31, None),
     ] {
         let (objects, store) = four_objects().await;
-        let cluster = Cluster { first, ..live(40) };
+        let cluster = MockArchiveSource { first, ..live(40) };
         let meanwhile = async {
             sleep(Duration::from_secs(61)).await;
             lose(&objects, &[lost]);
@@ -121,7 +128,7 @@ async fn running_archiver_reports_a_loss_within_a_minute_and_repairs_it() {
             Some("restorable"),
         ];
         assert_eq!(found, expected.into_iter().flatten().collect::<Vec<_>>());
-        assert_eq!(target(&store, Target::Last).await, Ok(40));
+        assert_eq!(target(&store, RestoreTarget::Last).await, Ok(40));
     }
 }
 
@@ -129,7 +136,7 @@ async fn running_archiver_reports_a_loss_within_a_minute_and_repairs_it() {
 async fn archiver_stays_unhealthy_while_nothing_helps() {
     let (objects, store) = four_objects().await;
     lose(&objects, &[21]);
-    let mut cluster = Cluster {
+    let mut cluster = MockArchiveSource {
         first: 35,
         ..live(40)
     };

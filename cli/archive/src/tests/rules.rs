@@ -5,14 +5,14 @@ use raftlog_replicate_log::erasure::Erasure;
 
 use super::attributes::{archive_as_released, cluster, prepare, read, replay};
 use super::*;
-use crate::erasures::{self, Progress, apply, progress};
-use crate::restore::Undone;
+use crate::erasures::{self, ArchiveErasureProgress, apply, progress};
+use crate::restore::UndoneErasureCounts;
 
 const DAY: i64 = 86_400_000;
 
 /// It has 30 operations, with attributes from 8 on.
-fn event_store() -> Cluster {
-    Cluster {
+fn event_store() -> MockArchiveSource {
+    MockArchiveSource {
         retains_all: Mutex::new(Some(true)),
         level: Some(FeatureLevel::CHUNKS),
         ..cluster(30, 8, "none")
@@ -29,7 +29,7 @@ fn erasure(subjects: &[&str], indexes: &[u64]) -> Erasure {
     }
 }
 
-fn erase(cluster: &mut Cluster, erasure: &Erasure) {
+fn erase(cluster: &mut MockArchiveSource, erasure: &Erasure) {
     for operation in &mut cluster.log {
         if erasure.selects(OperationIndex(operation.position.index), operation.subject()) {
             operation.erase();
@@ -41,7 +41,7 @@ fn erase(cluster: &mut Cluster, erasure: &Erasure) {
         envelope,
         ..last.attributes.unwrap()
     });
-    let mut next = Operation {
+    let mut next = ArchivedOperation {
         data,
         attributes,
         is_erased: false,
@@ -52,8 +52,8 @@ fn erase(cluster: &mut Cluster, erasure: &Erasure) {
     cluster.log.push(next);
 }
 
-async fn archive_on(day: i64, cluster: &Cluster, store: &Store) -> Result<(), Error> {
-    let archiver = Archiver {
+async fn archive_on(day: i64, cluster: &MockArchiveSource, store: &ArchiveStore) -> Result<(), ArchiveError> {
+    let archiver = ClusterArchiver {
         source: cluster,
         store,
         settings: settings(true),
@@ -62,22 +62,22 @@ async fn archive_on(day: i64, cluster: &Cluster, store: &Store) -> Result<(), Er
     Box::pin(archiver.run(pending(), &mut |_| {})).await
 }
 
-/// The operations that are stubs in the objects themselves.
-async fn stored_stubs(store: &Store) -> Vec<u64> {
-    let mut stubs = Vec::new();
+/// The operations that are tombstones in the objects themselves.
+async fn stored_tombstones(store: &ArchiveStore) -> Vec<u64> {
+    let mut tombstones = Vec::new();
     for listed in store.contents(CLUSTER).await.unwrap().log {
         let (_, operations) = store.read_segment(CLUSTER, listed).await.unwrap();
-        stubs.extend(
+        tombstones.extend(
             operations
                 .iter()
                 .filter(|it| it.is_erased)
                 .map(|it| it.position.index),
         );
     }
-    stubs
+    tombstones
 }
 
-async fn assert_reads_like(cluster: &Cluster, store: &Store) {
+async fn assert_reads_like(cluster: &MockArchiveSource, store: &ArchiveStore) {
     let expected: Vec<LoggedOperation> = cluster.log.iter().cloned().map(Into::into).collect();
     assert_eq!(read(store, 1..=cluster.last().position.index).await, expected);
     assert_eq!(verified(store).await.2, [""; 0]);
@@ -89,20 +89,38 @@ async fn reads_obey_a_rule_at_once_and_objects_when_it_is_due() {
     let mut cluster = event_store();
     archive_on(0, &cluster, &store).await.unwrap();
     erase(&mut cluster, &erasure(&["orders/14"], &[3]));
-    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::NotStored));
+    assert_eq!(
+        progress(&store, CLUSTER, 31).await,
+        Ok(ArchiveErasureProgress::NotStored)
+    );
     archive_on(1, &cluster, &store).await.unwrap();
     erase(&mut cluster, &erasure(&["orders/16"], &[]));
-    for (day, stubs, first, second) in [
-        (7, vec![], Progress::Stored(DAY), Progress::Stored(7 * DAY)),
-        (8, vec![3, 14], Progress::Applied, Progress::Stored(7 * DAY)),
-        (14, vec![3, 14, 16], Progress::Applied, Progress::Applied),
+    for (day, tombstones, first, second) in [
+        (
+            7,
+            vec![],
+            ArchiveErasureProgress::Stored(DAY),
+            ArchiveErasureProgress::Stored(7 * DAY),
+        ),
+        (
+            8,
+            vec![3, 14],
+            ArchiveErasureProgress::Applied,
+            ArchiveErasureProgress::Stored(7 * DAY),
+        ),
+        (
+            14,
+            vec![3, 14, 16],
+            ArchiveErasureProgress::Applied,
+            ArchiveErasureProgress::Applied,
+        ),
     ] {
         archive_on(day, &cluster, &store).await.unwrap();
         assert_reads_like(&cluster, &store).await;
-        assert_eq!(stored_stubs(&store).await, stubs);
+        assert_eq!(stored_tombstones(&store).await, tombstones);
         assert_eq!(progress(&store, CLUSTER, 31).await, Ok(first));
         assert_eq!(progress(&store, CLUSTER, 32).await, Ok(second));
-        for target in [Target::Index(20), Target::Last] {
+        for target in [RestoreTarget::Index(20), RestoreTarget::Last] {
             replay(&prepare(&store, target).await).await;
         }
     }
@@ -119,7 +137,7 @@ async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
     erase(&mut cluster, &erasure(&[], &[12]));
     archive_on(0, &cluster, &store).await.unwrap();
     let ignore = async |index| {
-        let mut restore = prepare(&store, Target::Last).await;
+        let mut restore = prepare(&store, RestoreTarget::Last).await;
         restore
             .ignore_erasures([index].into())
             .await
@@ -127,7 +145,7 @@ async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
     };
     assert_eq!(
         ignore(31).await,
-        Ok(Some(Undone {
+        Ok(Some(UndoneErasureCounts {
             restored: 2,
             lost: 1,
             still_erased: 1
@@ -156,7 +174,7 @@ async fn two_archivers_with_different_rules_do_not_undo_each_other() {
     archive_on(0, &event_store(), &store).await.unwrap();
     let apply = async |index| apply::to_log(&store, CLUSTER, &[(31, erasure(&[], &[index]))].into()).await;
     assert_eq!(join(apply(10), apply(11)).await, (Ok(()), Ok(())));
-    assert_eq!(stored_stubs(&store).await, [10, 11]);
+    assert_eq!(stored_tombstones(&store).await, [10, 11]);
 }
 
 #[tokio::test]
@@ -172,10 +190,16 @@ async fn an_erasure_is_not_done_while_an_object_cannot_be_replaced() {
     memory.cold.lock().unwrap().insert(names::log(CLUSTER, 1));
     assert!(archive_on(7, &cluster, &store).await.is_err());
     memory.cold.lock().unwrap().clear();
-    assert_eq!(stored_stubs(&store).await, [14]);
-    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Stored(0)));
+    assert_eq!(stored_tombstones(&store).await, [14]);
+    assert_eq!(
+        progress(&store, CLUSTER, 31).await,
+        Ok(ArchiveErasureProgress::Stored(0))
+    );
     archive_on(7, &cluster, &store).await.unwrap();
-    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Applied));
+    assert_eq!(
+        progress(&store, CLUSTER, 31).await,
+        Ok(ArchiveErasureProgress::Applied)
+    );
 }
 
 #[tokio::test]
@@ -189,7 +213,7 @@ async fn a_copy_without_subjects_means_not_done() {
         let name = names::log(CLUSTER, 1);
         assert_eq!(
             progress(&store, CLUSTER, 31).await,
-            Ok(Progress::WithoutSubjects(name))
+            Ok(ArchiveErasureProgress::WithoutSubjects(name))
         );
     }
 }
@@ -202,7 +226,7 @@ async fn a_store_that_replaces_nothing_is_reported_before_the_rule_is_due() {
     cluster.is_live = true;
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
-    let archiver = Archiver {
+    let archiver = ClusterArchiver {
         source: &cluster,
         store: &store,
         settings: settings(false),
@@ -213,7 +237,7 @@ async fn a_store_that_replaces_nothing_is_reported_before_the_rule_is_due() {
     Box::pin(archiver.run(stop, &mut |event| events.push(event)))
         .await
         .unwrap();
-    let problem = Event::ErasureProblem(Some(Error::temporary("it is locked")));
+    let problem = ArchiverEvent::ErasureProblem(Some(ArchiveError::temporary("it is locked")));
     assert!(events.contains(&problem), "{events:?}");
 }
 
@@ -222,7 +246,7 @@ async fn the_snapshot_of_a_former_state_machine_is_not_restored_and_then_deleted
     let (_, store) = store();
     archive_on(
         0,
-        &Cluster {
+        &MockArchiveSource {
             executor: "state-machine",
             ..event_store()
         },
@@ -233,9 +257,14 @@ async fn the_snapshot_of_a_former_state_machine_is_not_restored_and_then_deleted
     let mut cluster = event_store();
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
-    assert!(prepare(&store, Target::Index(30)).await.check_erasures().is_err());
+    assert!(
+        prepare(&store, RestoreTarget::Index(30))
+            .await
+            .check_erasures()
+            .is_err()
+    );
     archive_on(7, &cluster, &store).await.unwrap();
-    replay(&prepare(&store, Target::Index(30)).await).await;
+    replay(&prepare(&store, RestoreTarget::Index(30)).await).await;
     assert_eq!(verified(&store).await, (31, 1, Vec::new()));
 }
 
@@ -250,7 +279,7 @@ async fn a_damaged_or_lost_rule_stops_a_restore() {
     memory.flip(&name, 16);
     assert!(verified(&store).await.2[0].contains(&name));
     assert!(
-        erasures::Rules::read(&store, &store.contents(CLUSTER).await.unwrap())
+        erasures::ArchiveErasureRules::read(&store, &store.contents(CLUSTER).await.unwrap())
             .await
             .is_err()
     );
@@ -260,7 +289,7 @@ async fn a_damaged_or_lost_rule_stops_a_restore() {
     memory.objects().remove(&name);
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    let restore = prepare(&store, Target::Last).await;
+    let restore = prepare(&store, RestoreTarget::Last).await;
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
         .await;
@@ -272,7 +301,7 @@ async fn the_only_snapshot_that_restores_the_operations_after_a_gap_is_left_to_a
     let (_, store) = store();
     archive_on(
         0,
-        &Cluster {
+        &MockArchiveSource {
             executor: "http",
             first: 11,
             dropped: Some(10),
@@ -285,8 +314,11 @@ async fn the_only_snapshot_that_restores_the_operations_after_a_gap_is_left_to_a
     let mut cluster = event_store();
     erase(&mut cluster, &erasure(&[], &[14]));
     archive_on(0, &cluster, &store).await.unwrap();
-    let refusal = archive_on(7, &cluster, &store).await.unwrap_err().to_string();
-    assert!(refusal.contains("first snapshot after a gap"), "{refusal}");
-    assert_eq!(prepare(&store, Target::Index(30)).await.target.index, 30);
-    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Stored(0)));
+    let rejection = archive_on(7, &cluster, &store).await.unwrap_err().to_string();
+    assert!(rejection.contains("first snapshot after a gap"), "{rejection}");
+    assert_eq!(prepare(&store, RestoreTarget::Index(30)).await.target.index, 30);
+    assert_eq!(
+        progress(&store, CLUSTER, 31).await,
+        Ok(ArchiveErasureProgress::Stored(0))
+    );
 }

@@ -5,8 +5,8 @@ use raftlog_application::attributes::{Envelope, Submitter};
 use raftlog_application::entry::{Entry, Operations, Payload, SessionStamp, Submission};
 use raftlog_application::keys::{Digest, KeyStamp};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_archive::object::{ArchivePosition, Format};
-use raftlog_archive::snapshot::Metadata;
+use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
+use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_archive::{names, segment};
 use raftlog_history::OperationRecord;
 use raftlog_history::subjects::fuzzing::subject_file_seed;
@@ -225,10 +225,10 @@ fn replicator_packed() -> Vec<u8> {
     ])
 }
 
-pub(super) fn archived(has_attributes: bool) -> Vec<segment::Operation> {
+pub(super) fn archived(has_attributes: bool) -> Vec<segment::ArchivedOperation> {
     let archived = |operation: Operation| {
         let attributes = operation.attributes.filter(|_| has_attributes);
-        segment::Operation {
+        segment::ArchivedOperation {
             position: ArchivePosition {
                 index: operation.index.0,
                 running_hash: operation.running_hash,
@@ -250,21 +250,24 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
             .expect("there are operations")
     };
     let last = archived(true).swap_remove(2);
-    let metadata = Metadata {
+    let metadata = NodeSnapshotMetadata {
         position: last.position,
         term: 1,
         state_bytes: 2,
         cluster: CLUSTER,
         member: 101,
     };
-    let name = names::LogName {
-        format: Format::Attributes,
+    let name = names::LogObjectName {
+        format: ArchiveObjectFormat::Attributes,
         first: 1,
     };
     [
         ("plain-segment", object(false)),
         ("segment", object(true)),
-        ("body", object(true).split_off(Format::Attributes.head_bytes())),
+        (
+            "body",
+            object(true).split_off(ArchiveObjectFormat::Attributes.head_bytes()),
+        ),
         ("metadata", metadata.encode().to_vec()),
         ("name", name.path(CLUSTER).into_bytes()),
         ("operation", v1::LoggedOperation::from(last).encode_to_vec()),

@@ -1,20 +1,20 @@
-//! Explains in a few words why S3 has refused a request, and what to do next.
+//! Explains in a few words why S3 has rejected a request, and what to do next.
 
 use http::StatusCode;
 
-use crate::cloud::{bucket::Action, refusal::Refusal};
+use crate::cloud::{bucket::BucketAction, rejection::CloudRejection};
 
-pub(super) fn explain(refusal: &Refusal, action: Action) -> Option<String> {
-    let code = refusal.code.as_str();
+pub(super) fn explain(rejection: &CloudRejection, action: BucketAction) -> Option<String> {
+    let code = rejection.code.as_str();
     let wrong_region = matches!(
         code,
         "PermanentRedirect" | "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException"
-    ) || refusal.status.is_redirection();
+    ) || rejection.status.is_redirection();
     if wrong_region {
-        return Some(match &refusal.region {
+        return Some(match &rejection.region {
             Some(region) => format!("the bucket is in the region {region}: set AWS_REGION={region}"),
             None => format!(
-                "it answers {refusal}; set AWS_REGION to the region of the bucket, or try --virtual-hosted"
+                "it answers {rejection}; set AWS_REGION to the region of the bucket, or try --virtual-hosted"
             ),
         });
     }
@@ -29,20 +29,20 @@ pub(super) fn explain(refusal: &Refusal, action: Action) -> Option<String> {
         }
         "RequestTimeTooSkewed" => "its clock differs from the clock of this host: correct the clock",
         "QuotaExceeded" | "XMinioStorageFull" | "InsufficientStorage" => "it is full: make room",
-        _ if refusal.status == StatusCode::INSUFFICIENT_STORAGE => "it is full: make room",
+        _ if rejection.status == StatusCode::INSUFFICIENT_STORAGE => "it is full: make room",
         // The same code stands for a missing permission, a bucket policy and a KMS key. Only the message tells them apart.
         "AccessDenied" | "AllAccessDisabled" => {
             return Some(format!(
-                "access is denied: it answers {refusal}; {}",
-                needs(action)
+                "access is denied: it answers {rejection}; {}",
+                required_permission(action)
             ));
         }
         "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" | "VirtualHostDomainRequired" => {
-            return Some(format!("it answers {refusal}; give --virtual-hosted"));
+            return Some(format!("it answers {rejection}; give --virtual-hosted"));
         }
         _ if code.starts_with("KMS.") => {
             return Some(format!(
-                "it answers {refusal}; check the KMS key, its state and its policy"
+                "it answers {rejection}; check the KMS key, its state and its policy"
             ));
         }
         _ => return None,
@@ -50,54 +50,59 @@ pub(super) fn explain(refusal: &Refusal, action: Action) -> Option<String> {
     Some(advice.to_owned())
 }
 
-fn needs(action: Action) -> &'static str {
+fn required_permission(action: BucketAction) -> &'static str {
     match action {
-        Action::List => "this needs s3:ListBucket",
-        Action::Read => "this needs s3:GetObject, and with a KMS key kms:Decrypt",
-        Action::Write => {
+        BucketAction::List => "this needs s3:ListBucket",
+        BucketAction::Read => "this needs s3:GetObject, and with a KMS key kms:Decrypt",
+        BucketAction::Write => {
             "this needs s3:PutObject, with a KMS key kms:GenerateDataKey, and --sse if the bucket's policy requires encryption"
         }
-        Action::Delete => "--keep needs s3:DeleteObject",
+        BucketAction::Delete => "--keep needs s3:DeleteObject",
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cloud::refusal::tests::refusal;
+    use crate::cloud::rejection::tests::rejection;
 
     #[test]
     fn advice_fits_the_refusal_and_the_request() {
         for (status, body, action, expected) in [
-            (404, "<Code>NoSuchBucket</Code>", Action::List, "create it"),
+            (404, "<Code>NoSuchBucket</Code>", BucketAction::List, "create it"),
             (
                 403,
                 "<Code>SignatureDoesNotMatch</Code>",
-                Action::List,
+                BucketAction::List,
                 "AWS_SECRET_ACCESS_KEY",
             ),
             (
                 400,
                 "<Code>AuthorizationHeaderMalformed</Code><Region>eu-1</Region>",
-                Action::List,
+                BucketAction::List,
                 "AWS_REGION=eu-1",
             ),
-            (301, "", Action::List, "AWS_REGION"),
-            (403, "<Code>AccessDenied</Code>", Action::List, "s3:ListBucket"),
+            (301, "", BucketAction::List, "AWS_REGION"),
+            (
+                403,
+                "<Code>AccessDenied</Code>",
+                BucketAction::List,
+                "s3:ListBucket",
+            ),
             (
                 403,
                 "<Code>AccessDenied</Code><Message>why</Message>",
-                Action::Read,
+                BucketAction::Read,
                 "why; this needs s3:GetObject",
             ),
             (
                 400,
                 "<Code>KMS.DisabledException</Code><Message>why</Message>",
-                Action::Write,
+                BucketAction::Write,
                 "why; check the KMS key",
             ),
         ] {
-            let found = explain(&refusal(status, body), action).unwrap();
+            let found = explain(&rejection(status, body), action).unwrap();
             assert!(found.contains(expected), "{body}: {found}");
         }
     }

@@ -1,6 +1,6 @@
 //! Credentials from the service of a container platform, such as ECS or EKS Pod Identity.
 //!
-//! Neither library serves here. `aws-config` rejects a token that ends with a line break and an answer without `Token`, takes empty
+//! Neither library serves here. `aws-config` rejects a token that ends with a line break and a response without `Token`, takes empty
 //! variables for set, and quotes the URL. `object_store` asks the instance metadata service for some combinations of the variables.
 
 use std::{
@@ -19,13 +19,13 @@ use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
 
-use super::trust;
+use super::trusted_cas;
 use crate::{
-    Error,
+    ArchiveError,
     cloud::{
-        client::Http,
-        failure::Failure,
-        options::{self, Variable},
+        client::CloudHttpClient,
+        failure::CloudRequestError,
+        options::{self, EnvVarLookup},
     },
 };
 
@@ -37,24 +37,27 @@ const ECS: &str = "169.254.170.2";
 const LOCAL_HOSTS: [&str; 4] = ["localhost", ECS, "169.254.170.23", "fd00:ec2::23"];
 
 #[derive(Clone)]
-pub(super) struct Service {
+pub(super) struct ContainerCredentialService {
     url: Url,
     /// Takes precedence over `token`, and is read for each request.
     token_file: Option<PathBuf>,
     token: Option<String>,
-    http: Http,
+    http: CloudHttpClient,
 }
 
-impl fmt::Debug for Service {
+impl fmt::Debug for ContainerCredentialService {
     /// The path of the URL is a secret in ECS.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.url.origin().ascii_serialization())
     }
 }
 
-impl Service {
+impl ContainerCredentialService {
     /// `None` if no variable has its URL.
-    pub(super) fn find(variable: Variable<'_>, ca_file: Option<&Path>) -> Result<Option<Self>, Error> {
+    pub(super) fn find(
+        variable: EnvVarLookup<'_>,
+        ca_file: Option<&Path>,
+    ) -> Result<Option<Self>, ArchiveError> {
         let (name, url) = match (variable(RELATIVE_URI), variable(FULL_URI)) {
             (Some(path), _) => (
                 RELATIVE_URI,
@@ -64,7 +67,7 @@ impl Service {
             (None, None) => return Ok(None),
         };
         let url = Url::parse(&url).ok().filter(is_private).ok_or_else(|| {
-            Error::lasting(format!(
+            ArchiveError::permanent(format!(
                 "{name} must be an https:// URL, or an http:// URL of this host, ECS or EKS, so that credentials stay secret: correct it"
             ))
         })?;
@@ -72,13 +75,13 @@ impl Service {
             url,
             token_file: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from),
             token: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
-            http: Http::direct(trust(ca_file))?,
+            http: CloudHttpClient::direct(trusted_cas(ca_file))?,
         }))
     }
 
-    pub(super) async fn credentials(&self) -> Result<Credentials, Failure> {
-        let issued = self.ask().await.map_err(|why| {
-            Failure::new(format!(
+    pub(super) async fn credentials(&self) -> Result<Credentials, CloudRequestError> {
+        let issued = self.request_credentials().await.map_err(|why| {
+            CloudRequestError::new(format!(
                 "there are no credentials from {self:?}: {why}; check the role of the container and the variables AWS_CONTAINER_*"
             ))
         })?;
@@ -94,12 +97,11 @@ impl Service {
         ))
     }
 
-    async fn ask(&self) -> Result<Issued, Failure> {
+    async fn request_credentials(&self) -> Result<ContainerCredentialResponse, CloudRequestError> {
         let token = match &self.token_file {
-            Some(file) => Some(
-                options::read(file)
-                    .map_err(|error| Failure::new(format!("cannot read {}: {error}", shown_path(file))))?,
-            ),
+            Some(file) => Some(options::read_secret_file(file).map_err(|error| {
+                CloudRequestError::new(format!("cannot read {}: {error}", shown_path(file)))
+            })?),
             None => self.token.clone(),
         };
         let mut request = Request::get(self.url.as_str());
@@ -108,22 +110,22 @@ impl Service {
         }
         let request = request
             .body(HttpRequestBody::empty())
-            .map_err(|error| Failure::new(error.to_string()))?;
+            .map_err(|error| CloudRequestError::new(error.to_string()))?;
         let (parts, body) = self
             .http
             .exchange(request)
             .await
-            .map_err(|error| Failure::new(Failure::explanation(&error)))?;
+            .map_err(|error| CloudRequestError::new(CloudRequestError::explanation(&error)))?;
         if !parts.status.is_success() {
-            return Err(Failure::new(format!("it answers {}", parts.status)));
+            return Err(CloudRequestError::new(format!("it answers {}", parts.status)));
         }
         // The error of the parser could quote a secret.
         serde_json::from_slice(&body)
-            .map_err(|_| Failure::new("its answer has no AccessKeyId and SecretAccessKey"))
+            .map_err(|_| CloudRequestError::new("its answer has no AccessKeyId and SecretAccessKey"))
     }
 }
 
-impl ProvideCredentials for Service {
+impl ProvideCredentials for ContainerCredentialService {
     fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
     where
         Self: 'a,
@@ -141,10 +143,10 @@ fn is_private(url: &Url) -> bool {
     url.scheme() == "https" || (url.scheme() == "http" && is_local)
 }
 
-/// The answer of the service.
+/// The response of the service.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Issued {
+struct ContainerCredentialResponse {
     access_key_id: String,
     secret_access_key: String,
     token: Option<String>,
@@ -166,9 +168,13 @@ mod tests {
             ("ftp://localhost/a", false),
             ("/a", false),
         ] {
-            let found = Service::find(&|name| (name == FULL_URI).then(|| url.to_owned()), None);
+            let found =
+                ContainerCredentialService::find(&|name| (name == FULL_URI).then(|| url.to_owned()), None);
             assert_eq!(found.is_ok(), is_accepted, "{url}");
         }
-        assert!(matches!(Service::find(&|_| None, None), Ok(None)));
+        assert!(matches!(
+            ContainerCredentialService::find(&|_| None, None),
+            Ok(None)
+        ));
     }
 }

@@ -15,16 +15,16 @@ use futures::lock::Mutex;
 use object_store::{aws::AwsCredential, client::CredentialProvider};
 
 use super::{
-    container::Service,
-    profile::{Contents, Profile, Summary},
+    container::ContainerCredentialService,
+    profile::{AwsProfile, AwsProfileFiles, AwsProfileSummary},
 };
 use crate::{
-    Error,
+    ArchiveError,
     cloud::{
         BucketOptions, address, checked,
-        client::Http,
-        failure::Failure,
-        options::{Variable, is_true},
+        client::CloudHttpClient,
+        failure::CloudRequestError,
+        options::{EnvVarLookup, is_true},
     },
 };
 
@@ -34,7 +34,7 @@ const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
 const RENEWAL_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Clone)]
-pub(super) enum Source {
+pub(super) enum AwsCredentialSource {
     Keys {
         key_id: String,
         secret_key: String,
@@ -49,21 +49,21 @@ pub(super) enum Source {
         endpoint: Option<String>,
     },
     /// With the service that the profile may use as its `credential_source`.
-    Profile(Profile, Option<Service>),
-    Container(Service),
+    Profile(AwsProfile, Option<ContainerCredentialService>),
+    Container(ContainerCredentialService),
     /// The instance metadata service, at this URL or else at its usual address.
     Metadata(Option<String>),
 }
 
-impl Source {
+impl AwsCredentialSource {
     /// Finds the first source in the order of the AWS tools. `summary` is called only if the profile matters.
     pub(super) fn find<'a>(
         options: &BucketOptions,
-        variable: Variable<'_>,
-        profile: &Profile,
-        summary: &dyn Fn() -> &'a Result<Summary, Failure>,
+        variable: EnvVarLookup<'_>,
+        profile: &AwsProfile,
+        summary: &dyn Fn() -> &'a Result<AwsProfileSummary, CloudRequestError>,
         ca_file: Option<&Path>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, ArchiveError> {
         match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
             (Some(id), Some(secret_key)) => {
                 let token =
@@ -90,7 +90,7 @@ impl Source {
                 endpoint: endpoint.transpose()?,
             });
         }
-        let service = Service::find(variable, ca_file);
+        let service = ContainerCredentialService::find(variable, ca_file);
         // If a chosen profile gives no credentials, no other identity is used instead.
         if profile.is_expected || summary().as_ref().is_ok_and(|summary| summary.has_credentials) {
             // Most profiles do not need the service, so its variables may be invalid.
@@ -106,16 +106,16 @@ impl Source {
             // Its requests report the mistake, until the file is corrected.
             return Ok(Self::Profile(profile.clone(), None));
         }
-        Err(Error::lasting(
+        Err(ArchiveError::permanent(
             "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE, or on EC2 give \
              --metadata-credentials",
         ))
     }
 
-    fn metadata(variable: Variable<'_>) -> Result<Self, Error> {
+    fn metadata(variable: EnvVarLookup<'_>) -> Result<Self, ArchiveError> {
         const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
         if is_true(variable, "AWS_EC2_METADATA_DISABLED")? {
-            return Err(Error::lasting(
+            return Err(ArchiveError::permanent(
                 "AWS_EC2_METADATA_DISABLED forbids what --metadata-credentials allows: remove either",
             ));
         }
@@ -124,7 +124,7 @@ impl Source {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for AwsCredentialSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Keys { .. } => f.write_str("the variables AWS_*"),
@@ -136,40 +136,43 @@ impl fmt::Display for Source {
     }
 }
 
-fn incomplete(set: &str, missing: &str) -> Error {
-    Error::lasting(format!("{set} is set, and {missing} is not: set both"))
+fn incomplete(set: &str, missing: &str) -> ArchiveError {
+    ArchiveError::permanent(format!("{set} is set, and {missing} is not: set both"))
 }
 
 /// Where credentials that expire or change come from.
 #[derive(Debug)]
-pub(super) enum Issuer {
+pub(super) enum AwsCredentialIssuer {
     Profile {
-        profile: Profile,
+        profile: AwsProfile,
         region: String,
-        http: Http,
-        container: Option<Service>,
+        http: CloudHttpClient,
+        container: Option<ContainerCredentialService>,
     },
-    Container(Service),
+    Container(ContainerCredentialService),
 }
 
-/// Keeps credentials until they are due, or the files of their profile change. The files are read for each request.
+/// Caches credentials until their renewal is due, or the files of their profile change. The files are read for each request.
 #[derive(Debug)]
-pub(super) struct Renewing {
-    issuer: Issuer,
-    latest: Mutex<Option<(Arc<AwsCredential>, Instant, Contents)>>,
+pub(super) struct RenewingCredentialProvider {
+    issuer: AwsCredentialIssuer,
+    latest: Mutex<Option<(Arc<AwsCredential>, Instant, AwsProfileFiles)>>,
 }
 
-impl Renewing {
-    pub(super) fn new(issuer: Issuer) -> Self {
+impl RenewingCredentialProvider {
+    pub(super) fn new(issuer: AwsCredentialIssuer) -> Self {
         Self {
             issuer,
             latest: Mutex::default(),
         }
     }
 
-    async fn issue(&self, contents: &Contents) -> Result<aws_credential_types::Credentials, Failure> {
+    async fn issue(
+        &self,
+        contents: &AwsProfileFiles,
+    ) -> Result<aws_credential_types::Credentials, CloudRequestError> {
         match &self.issuer {
-            Issuer::Profile {
+            AwsCredentialIssuer::Profile {
                 profile,
                 region,
                 http,
@@ -177,26 +180,26 @@ impl Renewing {
             } => {
                 let issued = Box::pin(profile.credentials(contents, region, http, container.as_ref()));
                 tokio::time::timeout(RENEWAL_TIMEOUT, issued).await.map_err(|_| {
-                    Failure::new(format!(
+                    CloudRequestError::new(format!(
                         "there are no credentials from {} within {RENEWAL_TIMEOUT:?}: check its credential_process and the network",
                         profile.origin()
                     ))
                 })?
             }
-            Issuer::Container(service) => service.credentials().await,
+            AwsCredentialIssuer::Container(service) => service.credentials().await,
         }
     }
 }
 
 #[async_trait]
-impl CredentialProvider for Renewing {
+impl CredentialProvider for RenewingCredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let mut latest = self.latest.lock().await;
         let contents = match &self.issuer {
-            Issuer::Profile { profile, .. } => profile.read()?,
-            Issuer::Container(_) => Contents::default(),
+            AwsCredentialIssuer::Profile { profile, .. } => profile.read()?,
+            AwsCredentialIssuer::Container(_) => AwsProfileFiles::default(),
         };
         if let Some((credential, due, from)) = &*latest
             && Instant::now() < *due
@@ -233,7 +236,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::cloud::{client::Trust, options::environment, s3::settings::Settings};
+    use crate::cloud::{client::TrustedCas, options::environment, s3::settings::S3Config};
 
     const CONTAINER: (&str, &str) = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9/a");
 
@@ -246,9 +249,9 @@ mod tests {
         home
     }
 
-    fn settings(home: &TempDir, variables: &[(&str, &str)]) -> Result<Settings, Error> {
+    fn settings(home: &TempDir, variables: &[(&str, &str)]) -> Result<S3Config, ArchiveError> {
         let home = [("HOME", home.path().to_str().unwrap())];
-        Settings::new(
+        S3Config::new(
             "backups",
             &BucketOptions::default(),
             &environment(&[variables, &home].concat()),
@@ -256,15 +259,15 @@ mod tests {
         )
     }
 
-    fn provider(home: &TempDir, profile: &str) -> Renewing {
+    fn provider(home: &TempDir, profile: &str) -> RenewingCredentialProvider {
         let settings = settings(home, &[("AWS_PROFILE", profile), CONTAINER]).unwrap();
-        let Source::Profile(profile, container) = settings.credentials else {
+        let AwsCredentialSource::Profile(profile, container) = settings.credentials else {
             panic!("{}", settings.credentials);
         };
-        Renewing::new(Issuer::Profile {
+        RenewingCredentialProvider::new(AwsCredentialIssuer::Profile {
             profile,
             region: settings.region,
-            http: Http::direct(Trust::SYSTEM).unwrap(),
+            http: CloudHttpClient::direct(TrustedCas::SYSTEM).unwrap(),
             container,
         })
     }
@@ -371,7 +374,7 @@ mod tests {
                 .get_credential()
                 .await
                 .unwrap_err();
-            let why = Failure::explanation(&error);
+            let why = CloudRequestError::explanation(&error);
             assert!(why.contains("profile \"a\"") && why.contains(expected), "{why}");
             assert!(!why.contains("hush") && !why.contains('\n'), "{why}");
         }

@@ -15,14 +15,14 @@ use object_store::{
 
 use super::{
     BucketOptions,
-    bucket::{Bucket, retries, unusable},
-    checked::Checked,
-    client::{Http, Trust},
-    options::Variable,
+    bucket::{BucketBackend, retries, unusable},
+    checked::CheckedCredentialProvider,
+    client::{CloudHttpClient, TrustedCas},
+    options::EnvVarLookup,
 };
-use crate::{BucketLocation, Error};
-use credentials::{Issuer, Renewing, Source};
-use settings::Settings;
+use crate::{ArchiveError, BucketLocation};
+use credentials::{AwsCredentialIssuer, AwsCredentialSource, RenewingCredentialProvider};
+use settings::S3Config;
 
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
@@ -30,12 +30,12 @@ const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 pub(super) fn open(
     location: &BucketLocation,
     options: &BucketOptions,
-    variable: Variable<'_>,
+    variable: EnvVarLookup<'_>,
     warn: &mut dyn FnMut(&str),
-) -> Result<Bucket<AmazonS3>, Error> {
-    let settings = Settings::new(&location.bucket, options, variable, warn)?;
+) -> Result<BucketBackend<AmazonS3>, ArchiveError> {
+    let settings = S3Config::new(&location.bucket, options, variable, warn)?;
     let failed = |error: object_store::Error| unusable(location, &error);
-    let http = Http::new(trust(settings.ca_file.as_deref()))?;
+    let http = CloudHttpClient::new(trusted_cas(settings.ca_file.as_deref()))?;
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&location.bucket)
         .with_region(&settings.region)
@@ -54,12 +54,12 @@ pub(super) fn open(
     let issuing = with_credentials(builder.clone(), &settings, &http)?
         .build()
         .map_err(failed)?;
-    let builder = builder.with_credentials(Arc::new(Checked {
+    let builder = builder.with_credentials(Arc::new(CheckedCredentialProvider {
         provider: Arc::clone(issuing.credentials()),
         origin: settings.credentials.to_string(),
     }));
     let checksummed = builder.clone().with_checksum_algorithm(Checksum::SHA256).build();
-    let bucket = Bucket::new(
+    let bucket = BucketBackend::new(
         builder.build().map_err(failed)?,
         location,
         settings.server(),
@@ -70,12 +70,12 @@ pub(super) fn open(
 
 fn with_credentials(
     builder: AmazonS3Builder,
-    settings: &Settings,
-    http: &Http,
-) -> Result<AmazonS3Builder, Error> {
-    let renewing = |issuer| Arc::new(Renewing::new(issuer));
+    settings: &S3Config,
+    http: &CloudHttpClient,
+) -> Result<AmazonS3Builder, ArchiveError> {
+    let renewing = |issuer| Arc::new(RenewingCredentialProvider::new(issuer));
     Ok(match settings.credentials.clone() {
-        Source::Keys {
+        AwsCredentialSource::Keys {
             key_id,
             secret_key,
             token,
@@ -84,14 +84,18 @@ fn with_credentials(
             secret_key,
             token,
         }))),
-        Source::Container(service) => builder.with_credentials(renewing(Issuer::Container(service))),
-        Source::Profile(profile, container) => builder.with_credentials(renewing(Issuer::Profile {
-            profile,
-            region: settings.region.clone(),
-            http: http.for_credentials("check the role and its trust policy, or run 'aws sso login'"),
-            container,
-        })),
-        Source::Role {
+        AwsCredentialSource::Container(service) => {
+            builder.with_credentials(renewing(AwsCredentialIssuer::Container(service)))
+        }
+        AwsCredentialSource::Profile(profile, container) => {
+            builder.with_credentials(renewing(AwsCredentialIssuer::Profile {
+                profile,
+                region: settings.region.clone(),
+                http: http.for_credentials("check the role and its trust policy, or run 'aws sso login'"),
+                container,
+            }))
+        }
+        AwsCredentialSource::Role {
             token_file,
             role,
             session_name,
@@ -109,8 +113,8 @@ fn with_credentials(
             http.for_credentials("check AWS_ROLE_ARN, and that its trust policy accepts the token"),
         ),
         // A builder without credentials asks the instance metadata service.
-        Source::Metadata(endpoint) => {
-            let http = Http::direct(trust(settings.ca_file.as_deref()))?;
+        AwsCredentialSource::Metadata(endpoint) => {
+            let http = CloudHttpClient::direct(trusted_cas(settings.ca_file.as_deref()))?;
             let builder =
                 builder.with_http_connector(http.for_credentials("check the instance profile of the host"));
             match endpoint {
@@ -121,9 +125,9 @@ fn with_credentials(
     })
 }
 
-/// The CAs in the file of [`Settings::ca_file`].
-fn trust(file: Option<&Path>) -> Trust<'_> {
-    Trust {
+/// The CAs in the file of [`S3Config::ca_file`].
+fn trusted_cas(file: Option<&Path>) -> TrustedCas<'_> {
+    TrustedCas {
         variable: CA_BUNDLE,
         file,
     }

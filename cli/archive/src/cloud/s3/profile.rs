@@ -24,12 +24,12 @@ use raftlog_text::{causes, one_line, root_cause};
 use raftlog_tls::secrets::shown_path;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::container::Service;
+use super::container::ContainerCredentialService;
 use crate::cloud::{
-    client::Http,
-    failure::Failure,
-    options::{Variable, read},
-    refusal::TEXT_LENGTH_MAX,
+    client::CloudHttpClient,
+    failure::CloudRequestError,
+    options::{EnvVarLookup, read_secret_file},
+    rejection::TEXT_LENGTH_MAX,
 };
 
 /// A profile with any of these settings is meant to give credentials.
@@ -45,7 +45,7 @@ const CREDENTIAL_SETTINGS: [&str; 8] = [
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Profile {
+pub(super) struct AwsProfile {
     name: String,
     config: Option<PathBuf>,
     credentials: Option<PathBuf>,
@@ -53,9 +53,9 @@ pub(super) struct Profile {
     pub(super) is_expected: bool,
 }
 
-/// What a profile says at the start.
+/// The settings of a profile that are read at startup.
 #[derive(Debug)]
-pub(super) struct Summary {
+pub(super) struct AwsProfileSummary {
     pub(super) region: Option<String>,
     /// It has settings that are meant to give credentials.
     pub(super) has_credentials: bool,
@@ -63,12 +63,12 @@ pub(super) struct Summary {
 
 /// The contents of both files at one moment.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Contents {
+pub(super) struct AwsProfileFiles {
     config: String,
     credentials: String,
 }
 
-impl Contents {
+impl AwsProfileFiles {
     fn files(&self) -> EnvConfigFiles {
         EnvConfigFiles::builder()
             .with_contents(Kind::Config, &self.config)
@@ -77,8 +77,8 @@ impl Contents {
     }
 }
 
-impl Profile {
-    pub(super) fn find(variable: Variable<'_>) -> Self {
+impl AwsProfile {
+    pub(super) fn find(variable: EnvVarLookup<'_>) -> Self {
         let in_home = |file| Some(Path::new(&variable("HOME")?).join(file)).filter(|path| path.is_file());
         let path = |name, default| variable(name).map(PathBuf::from).or_else(|| in_home(default));
         let name = variable("AWS_PROFILE");
@@ -92,9 +92,9 @@ impl Profile {
     }
 
     /// Reads and parses both files.
-    pub(super) fn summary(&self) -> Result<Summary, Failure> {
+    pub(super) fn summary(&self) -> Result<AwsProfileSummary, CloudRequestError> {
         let profiles = self.parse(&self.read()?)?;
-        Ok(Summary {
+        Ok(AwsProfileSummary {
             // An indented line continues the value before it, and may be a secret.
             region: profiles
                 .get("region")
@@ -118,10 +118,10 @@ impl Profile {
         format!("profile {:?} in {files}", self.name)
     }
 
-    pub(super) fn read(&self) -> Result<Contents, Failure> {
+    pub(super) fn read(&self) -> Result<AwsProfileFiles, CloudRequestError> {
         let credentials = self.credentials.as_ref().map(|path| {
-            read(path).map_err(|error| {
-                Failure::new(format!(
+            read_secret_file(path).map_err(|error| {
+                CloudRequestError::new(format!(
                     "cannot read the credentials in {}: {error}",
                     shown_path(path)
                 ))
@@ -129,8 +129,8 @@ impl Profile {
         });
         let credentials = credentials.transpose()?.unwrap_or_default();
         // The AWS tools work without this file.
-        let config = self.config.as_ref().and_then(|path| read(path).ok());
-        Ok(Contents {
+        let config = self.config.as_ref().and_then(|path| read_secret_file(path).ok());
+        Ok(AwsProfileFiles {
             config: raftlog_text::lines(&config.unwrap_or_default())
                 .flat_map(|line| [line, "\n"])
                 .collect(),
@@ -142,8 +142,8 @@ impl Profile {
     }
 
     /// The keys of the profile in the credentials file, unless it assumes a role with them. As in the AWS CLI and in version 0.1.0, they
-    /// come before other settings, whereas the SDK prefers those, and refuses both files for a mistake in any profile.
-    fn keys(&self, contents: &Contents, profiles: Option<&ProfileSet>) -> Option<Credentials> {
+    /// come before other settings, whereas the SDK prefers those, and rejects both files for a mistake in any profile.
+    fn keys(&self, contents: &AwsProfileFiles, profiles: Option<&ProfileSet>) -> Option<Credentials> {
         let value = |name: &str| {
             let mut is_in_profile = false;
             let values = contents.credentials.lines().filter_map(|line| {
@@ -169,12 +169,12 @@ impl Profile {
         (!has_role).then(|| Credentials::new(id, secret, value("aws_session_token"), None, "file"))
     }
 
-    fn parse(&self, contents: &Contents) -> Result<ProfileSet, Failure> {
+    fn parse(&self, contents: &AwsProfileFiles) -> Result<ProfileSet, CloudRequestError> {
         let fs = Fs::from_slice(&[]);
         let env = Env::from_slice(&[]);
         let files = contents.files();
         let parsing = aws_config::profile::load(&fs, &env, &files, Some(self.name.clone().into()));
-        // Without files to read, it never waits. Its events quote lines.
+        // The parser has no files to read, so it never waits. Its tracing events quote lines of the files.
         let parsed = parsing.with_subscriber(Dispatch::none()).now_or_never();
         parsed
             .ok_or_else(|| self.failure("the files cannot be parsed"))?
@@ -188,11 +188,11 @@ impl Profile {
     /// `region` is that of the security token service. `container` serves `credential_source = EcsContainer`.
     pub(super) async fn credentials(
         &self,
-        contents: &Contents,
+        contents: &AwsProfileFiles,
         region: &str,
-        http: &Http,
-        container: Option<&Service>,
-    ) -> Result<Credentials, Failure> {
+        http: &CloudHttpClient,
+        container: Option<&ContainerCredentialService>,
+    ) -> Result<Credentials, CloudRequestError> {
         let profiles = self.parse(contents);
         if let Some(keys) = self.keys(contents, profiles.as_ref().ok()) {
             return Ok(keys);
@@ -200,10 +200,10 @@ impl Profile {
         if profiles?.get_profile(&self.name).is_none() {
             return Err(self.failure("there is no such profile; add it, or correct AWS_PROFILE"));
         }
-        let refusal = |why: &'static str| {
-            provide_credentials_fn(
-                move || async move { Err(CredentialsError::provider_error(Failure::new(why))) },
-            )
+        let rejection = |why: &'static str| {
+            provide_credentials_fn(move || async move {
+                Err(CredentialsError::provider_error(CloudRequestError::new(why)))
+            })
         };
         let config = ProviderConfig::without_region()
             .with_region(Some(Region::new(region.to_owned())))
@@ -215,13 +215,13 @@ impl Profile {
             .profile_name(&self.name)
             .with_custom_provider(
                 "Ec2InstanceMetadata",
-                refusal("the instance metadata service is never asked for a profile; use source_profile, or --metadata-credentials without a profile"),
+                rejection("the instance metadata service is never asked for a profile; use source_profile, or --metadata-credentials without a profile"),
             );
         let builder = match container {
             Some(service) => builder.with_custom_provider("EcsContainer", service.clone()),
             None => builder.with_custom_provider(
                 "EcsContainer",
-                refusal("its credential_source needs AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI; set one"),
+                rejection("its credential_source needs AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI; set one"),
             ),
         };
         // The events of the SDK contain key IDs.
@@ -230,14 +230,14 @@ impl Profile {
         provided.map_err(|error| self.failure(&explain(&error)))
     }
 
-    fn failure(&self, why: &str) -> Failure {
-        Failure::new(format!("there are no credentials from {}: {why}", self.origin()))
+    fn failure(&self, why: &str) -> CloudRequestError {
+        CloudRequestError::new(format!("there are no credentials from {}: {why}", self.origin()))
     }
 }
 
 /// The SDK's own messages may quote the output of a `credential_process`, or a cached token. So only some are shown.
 fn explain(error: &CredentialsError) -> String {
-    if let Some(failure) = causes(error).find_map(|cause| cause.downcast_ref::<Failure>()) {
+    if let Some(failure) = causes(error).find_map(|cause| cause.downcast_ref::<CloudRequestError>()) {
         return failure.to_string();
     }
     match (error, std::error::Error::source(error)) {
@@ -290,7 +290,7 @@ mod tests {
             let keys = format!("{before}[{name}]\naws_access_key_id = a\naws_secret_access_key = b=\n");
             std::fs::write(&credentials, keys).unwrap();
             std::fs::write(&config, settings).unwrap();
-            let profile = Profile {
+            let profile = AwsProfile {
                 name: name.to_owned(),
                 config: Some(config.clone()),
                 credentials: Some(credentials.clone()),

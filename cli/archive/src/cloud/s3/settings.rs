@@ -2,19 +2,19 @@
 
 use std::{cell::LazyCell, path::PathBuf};
 
-use super::{CA_BUNDLE, credentials::Source, profile::Profile};
+use super::{CA_BUNDLE, credentials::AwsCredentialSource, profile::AwsProfile};
 use crate::{
-    Error,
+    ArchiveError,
     cloud::{
         BucketOptions, address, checked,
-        options::{Variable, first, is_true},
+        options::{EnvVarLookup, first_set, is_true},
     },
 };
 
 /// The region of stores that have none, and the default of S3.
 const DEFAULT_REGION: &str = "us-east-1";
 
-pub(super) struct Settings {
+pub(super) struct S3Config {
     /// URL of the server, with the bucket in it if that is virtual-hosted; `None` for the S3 service of AWS.
     pub(super) endpoint: Option<String>,
     pub(super) is_virtual_hosted: bool,
@@ -23,26 +23,26 @@ pub(super) struct Settings {
     pub(super) ca_file: Option<PathBuf>,
     /// The settings of `object_store` for server-side encryption.
     pub(super) encryption: Vec<(&'static str, String)>,
-    pub(super) credentials: Source,
+    pub(super) credentials: AwsCredentialSource,
 }
 
-impl Settings {
+impl S3Config {
     /// `warn` is told if the shared files are needed, and are ignored because they cannot be parsed.
     pub(super) fn new(
         bucket: &str,
         options: &BucketOptions,
-        variable: Variable<'_>,
+        variable: EnvVarLookup<'_>,
         warn: &mut dyn FnMut(&str),
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, ArchiveError> {
         let is_virtual_hosted =
             options.virtual_hosted || is_true(variable, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST")?;
         let endpoint = match options.endpoint(variable, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])? {
             Some(endpoint) if is_virtual_hosted => Some(address::virtual_hosted(&endpoint, bucket)?),
             endpoint => endpoint,
         };
-        let profile = Profile::find(variable);
+        let profile = AwsProfile::find(variable);
         let summary = LazyCell::new(|| profile.summary());
-        let region = match first(variable, &["AWS_REGION", "AWS_DEFAULT_REGION"]) {
+        let region = match first_set(variable, &["AWS_REGION", "AWS_DEFAULT_REGION"]) {
             Some((origin, region)) => Some(address::region(origin, &region)?),
             // An error would quote the value, which has a secret in it if lines were joined.
             None => summary
@@ -51,9 +51,10 @@ impl Settings {
                 .and_then(|summary| address::region("the AWS profile", summary.region.as_ref()?).ok()),
         };
         let ca_file = variable(CA_BUNDLE).map(PathBuf::from);
-        let credentials = Source::find(options, variable, &profile, &|| &*summary, ca_file.as_deref())?;
+        let credentials =
+            AwsCredentialSource::find(options, variable, &profile, &|| &*summary, ca_file.as_deref())?;
         if let Some(Err(failure)) = LazyCell::get(&summary)
-            && !matches!(credentials, Source::Profile(..))
+            && !matches!(credentials, AwsCredentialSource::Profile(..))
         {
             warn(&format!(
                 "{failure}; until then, its settings are ignored, and the credentials come from {credentials}"
@@ -75,12 +76,15 @@ impl Settings {
     }
 }
 
-fn encryption(options: &BucketOptions, variable: Variable<'_>) -> Result<Vec<(&'static str, String)>, Error> {
+fn encryption(
+    options: &BucketOptions,
+    variable: EnvVarLookup<'_>,
+) -> Result<Vec<(&'static str, String)>, ArchiveError> {
     let setting = |flag, given: &Option<String>, name| {
         given
             .clone()
             .map(|value| (flag, value))
-            .or_else(|| first(variable, &[name]))
+            .or_else(|| first_set(variable, &[name]))
     };
     let key = setting("--sse-kms-key-id", &options.sse_kms_key_id, "AWS_SSE_KMS_KEY_ID");
     let kind = setting("--sse", &options.sse, "AWS_SERVER_SIDE_ENCRYPTION");
@@ -89,12 +93,12 @@ fn encryption(options: &BucketOptions, variable: Variable<'_>) -> Result<Vec<(&'
         (None, Some(_)) => "aws:kms",
         (Some((_, kind @ ("aws:kms" | "aws:kms:dsse"))), _) | (Some((_, kind @ "AES256")), None) => kind,
         (Some((origin, "AES256")), Some((other, _))) => {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "{origin} is AES256, which has no KMS key: give aws:kms, or remove {other}"
             )));
         }
         (Some((origin, _)), _) => {
-            return Err(Error::lasting(format!(
+            return Err(ArchiveError::permanent(format!(
                 "{origin} is not a kind of encryption: give AES256, aws:kms or aws:kms:dsse"
             )));
         }
@@ -114,13 +118,13 @@ mod tests {
     fn settings(
         endpoint: Option<&str>,
         variables: &[(&str, &str)],
-    ) -> Result<(Option<String>, String), Error> {
+    ) -> Result<(Option<String>, String), ArchiveError> {
         let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
         let options = BucketOptions {
             endpoint: endpoint.map(str::to_owned),
             ..BucketOptions::default()
         };
-        let settings = Settings::new(
+        let settings = S3Config::new(
             "backups",
             &options,
             &environment(&[variables, &keys].concat()),

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
-use raftlog_archive::{Location, restore::Target};
+use raftlog_archive::{ArchiveLocation, restore::RestoreTarget};
 use raftlog_client::Endpoint;
 
 use super::keep::Keep;
@@ -16,8 +16,8 @@ const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ArchiveArgs {
     /// URL of the archive: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or `file:///DIRECTORY` on this host
-    #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = Location::parse)]
-    pub(super) url: Option<Location>,
+    #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = ArchiveLocation::parse)]
+    pub(super) url: Option<ArchiveLocation>,
     #[command(flatten)]
     pub(super) bucket: BucketArgs,
     /// Longest time until a committed operation is in the archive
@@ -51,14 +51,14 @@ pub(super) enum ArchiveCommand {
     /// List the operations that are archived, and those that a cluster can be restored to
     List {
         /// URL of the archive, instead of --from
-        #[arg(value_name = "URL", value_parser = Location::parse)]
-        location: Option<Location>,
+        #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
+        location: Option<ArchiveLocation>,
     },
     /// Read the whole archive and check it; exits with 1 if an object is corrupt or missing, or a cluster cannot be restored
     Verify {
         /// URL of the archive, instead of --from
-        #[arg(value_name = "URL", value_parser = Location::parse)]
-        location: Option<Location>,
+        #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
+        location: Option<ArchiveLocation>,
     },
     /// Print archived operations, as 'raftctl watch' prints those of a cluster
     Read(ReadArgs),
@@ -72,8 +72,8 @@ pub(super) enum ArchiveCommand {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ReadArgs {
     /// URL of the archive, instead of --from
-    #[arg(value_name = "URL", value_parser = Location::parse)]
-    pub(super) location: Option<Location>,
+    #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
+    pub(super) location: Option<ArchiveLocation>,
     /// ID of the archived cluster, if there are several
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
@@ -98,12 +98,12 @@ pub(super) struct ReadArgs {
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct RestoreArgs {
     /// URL of the archive, instead of --from
-    #[arg(value_name = "URL", value_parser = Location::parse)]
-    pub(super) location: Option<Location>,
+    #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
+    pub(super) location: Option<ArchiveLocation>,
     /// Last operation to restore: its index, or a time such as 2026-01-31T12:00:00Z. A restore ends at the end of a
     /// submission, before this operation if necessary [default: the last operation in the archive]
     #[arg(long, value_name = "INDEX|TIME", value_parser = target)]
-    pub(super) at: Option<Target>,
+    pub(super) at: Option<RestoreTarget>,
     /// ID of the archived cluster, if there are several
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
@@ -169,14 +169,14 @@ fn cluster(text: &str) -> anyhow::Result<u64> {
     id.ok_or_else(|| anyhow!("must be 16 hex digits, as 'raftctl archive list --from URL' shows them"))
 }
 
-fn target(text: &str) -> anyhow::Result<Target> {
+fn target(text: &str) -> anyhow::Result<RestoreTarget> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         let index = text.parse().ok().filter(|index| *index > 0);
         return index
-            .map(Target::Index)
+            .map(RestoreTarget::Index)
             .ok_or_else(|| anyhow!("must be 1 or more"));
     }
-    let target = crate::flags::time(text).map(|time| Target::Time(time.end_micros()));
+    let target = crate::flags::time(text).map(|time| RestoreTarget::Time(time.end_micros()));
     target.ok_or_else(|| {
         anyhow!("must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00")
     })
@@ -189,17 +189,23 @@ mod tests {
     #[test]
     fn target_is_an_index_or_a_time() {
         for (text, expected) in [
-            ("7", Some(Target::Index(7))),
-            ("1970-01-01T00:00:01.5Z", Some(Target::Time(1_500_000))),
-            ("1970-01-01 00:00:01", Some(Target::Time(1_000_000))),
-            ("1970-01-01T02:00:01+02:00", Some(Target::Time(1_000_000))),
-            ("1970-01-01T02:00:01.5+02:00", Some(Target::Time(1_500_000))),
-            ("1970-01-01T00:00:01.5-00:30", Some(Target::Time(1_801_500_000))),
-            ("1970-01-01T00:00:00.000007Z", Some(Target::Time(7))),
-            ("1970-01-01T00:00:00.0000079Z", Some(Target::Time(7))),
+            ("7", Some(RestoreTarget::Index(7))),
+            ("1970-01-01T00:00:01.5Z", Some(RestoreTarget::Time(1_500_000))),
+            ("1970-01-01 00:00:01", Some(RestoreTarget::Time(1_000_000))),
+            ("1970-01-01T02:00:01+02:00", Some(RestoreTarget::Time(1_000_000))),
+            (
+                "1970-01-01T02:00:01.5+02:00",
+                Some(RestoreTarget::Time(1_500_000)),
+            ),
+            (
+                "1970-01-01T00:00:01.5-00:30",
+                Some(RestoreTarget::Time(1_801_500_000)),
+            ),
+            ("1970-01-01T00:00:00.000007Z", Some(RestoreTarget::Time(7))),
+            ("1970-01-01T00:00:00.0000079Z", Some(RestoreTarget::Time(7))),
             (
                 "9999-12-31T00:00:00Z",
-                Some(Target::Time(253_402_214_400_000_000)),
+                Some(RestoreTarget::Time(253_402_214_400_000_000)),
             ),
             ("1970-01-01T00:00:01.5+99:00", None),
             ("1970-01-01T00:00:01.5 CET", None),

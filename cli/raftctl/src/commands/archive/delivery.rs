@@ -1,8 +1,8 @@
 //! The report of a restore on the operations that the executor `http` or `exec` had not delivered.
 
 use raftlog_archive::{
-    delivery::{Delivery, Executor},
-    restore::Restore,
+    delivery::{ArchivedDeliveryState, DeliveryExecutorKind},
+    restore::ArchiveRestore,
 };
 use serde::Serialize;
 
@@ -21,12 +21,12 @@ pub(super) struct Undelivered {
 }
 
 /// `None` if no operation is left to deliver.
-pub(super) fn undelivered(restore: &Restore<'_>) -> Option<Undelivered> {
+pub(super) fn undelivered(restore: &ArchiveRestore<'_>) -> Option<Undelivered> {
     let (executor, delivery) = restore.delivery?;
     let (from_index, recorded) = match delivery {
-        Delivery::Complete => return None,
-        Delivery::Before(first) => (first, true),
-        Delivery::Unknown => (1, false),
+        ArchivedDeliveryState::Complete => return None,
+        ArchivedDeliveryState::Before(first) => (first, true),
+        ArchivedDeliveryState::Unknown => (1, false),
     };
     let kind = executor.kind();
     let last = restore.target.index;
@@ -39,13 +39,13 @@ pub(super) fn undelivered(restore: &Restore<'_>) -> Option<Undelivered> {
     // A consumer that exists ignores --start, so the name must differ from that of an earlier restore.
     let name = format!("undelivered-{from_index}-{last}");
     let command = match executor {
-        Executor::Http => format!("raftctl deliver {name} --start {start} --http-url URL"),
-        Executor::Exec => format!("raftctl deliver {name} --start {start} -- COMMAND"),
+        DeliveryExecutorKind::Http => format!("raftctl deliver {name} --start {start} --http-url URL"),
+        DeliveryExecutorKind::Exec => format!("raftctl deliver {name} --start {start} -- COMMAND"),
     };
     // The archive does not have the executor's flags, so the advice names those that the receiver may rely on.
     let form = match executor {
-        Executor::Http => "and its --batch if it had one",
-        Executor::Exec => "and give a command for single operations if it had --exec-mode lines",
+        DeliveryExecutorKind::Http => "and its --batch if it had one",
+        DeliveryExecutorKind::Exec => "and give a command for single operations if it had --exec-mode lines",
     };
     let why = if recorded {
         format!("the executor {kind} had not finished them when the archiver last asked")
@@ -73,7 +73,7 @@ pub(super) fn undelivered(restore: &Restore<'_>) -> Option<Undelivered> {
 }
 
 /// One line about the delivery, whether it is complete or not; `None` for other executors.
-pub(super) fn summary(restore: &Restore<'_>) -> Option<String> {
+pub(super) fn summary(restore: &ArchiveRestore<'_>) -> Option<String> {
     let kind = restore.delivery?.0.kind();
     let complete = || format!("the executor {kind} had finished all restored operations");
     Some(undelivered(restore).map_or_else(complete, |undelivered| undelivered.message))

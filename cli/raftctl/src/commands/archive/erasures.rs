@@ -1,18 +1,18 @@
 //! Describes what the erasures of the archived cluster mean for a restore.
 
-use raftlog_archive::restore::Restore;
+use raftlog_archive::restore::ArchiveRestore;
 
 use crate::text::count;
 
 /// Whether stubs enter the node's log, which then has other hashes than the archived cluster.
-pub(super) fn changes_hashes(restore: &Restore<'_>, has_replicator: bool) -> bool {
-    !has_replicator && (restore.undone.is_some() || restore.obeyed_erasures().next().is_some())
+pub(super) fn changes_hashes(restore: &ArchiveRestore<'_>, has_replicator: bool) -> bool {
+    !has_replicator && (restore.undone.is_some() || restore.enforced_erasures().next().is_some())
 }
 
 /// Lines for the plan.
-pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
+pub(super) fn plan(restore: &ArchiveRestore<'_>, has_replicator: bool) -> String {
     let mut lines = Vec::new();
-    let obeyed = restore.obeyed_erasures().count() as u64;
+    let obeyed = restore.enforced_erasures().count() as u64;
     if obeyed > 0 {
         lines.push(format!(
             "Still erased: the operations of {}.\n",
@@ -34,7 +34,7 @@ pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
         lines.push("Rebuild the projections that have followed the ignored erasures.\n".to_owned());
     }
     if restore
-        .obeyed_erasures()
+        .enforced_erasures()
         .any(|index| index > restore.target.index)
     {
         lines.push(
@@ -46,7 +46,7 @@ pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
         lines.push("Without --replicator-data-dir, erased operations get new hashes, so later resume tokens are refused, and consumers may get \
              them with the data 'erased'.\n".to_owned());
     }
-    if changes_hashes(restore, has_replicator) || restore.has_other_stubs() {
+    if changes_hashes(restore, has_replicator) || restore.has_other_tombstones() {
         lines.push("Start no replicator with its old directory.\n".to_owned());
     }
     lines.concat()

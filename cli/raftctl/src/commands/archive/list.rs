@@ -1,6 +1,6 @@
 //! `archive list`.
 
-use raftlog_archive::{Store, inventory};
+use raftlog_archive::{ArchiveStore, inventory};
 use serde::Serialize;
 
 use super::{utc, warn};
@@ -26,7 +26,7 @@ struct ChainView {
     parent_index: Option<u64>,
 }
 
-pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Failure> {
     let mut views = Vec::new();
     let mut has_problems = false;
     for cluster in store.clusters().await? {
@@ -59,7 +59,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     output.flush()
 }
 
-fn rows(store: &Store, views: &[ChainView], has_problems: bool) -> String {
+fn rows(store: &ArchiveStore, views: &[ChainView], has_problems: bool) -> String {
     if views.is_empty() && has_problems {
         return format!("{} contains no operations that can be read.", store.url());
     }

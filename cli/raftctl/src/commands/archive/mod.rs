@@ -17,7 +17,7 @@ mod verify;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use raftlog_archive::{BucketOptions, IfMissing, Location, Store};
+use raftlog_archive::{ArchiveLocation, ArchiveStore, BucketOptions, MissingDirectoryPolicy};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
@@ -38,20 +38,25 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
     let open = |location, if_missing| open(location, if_missing, &options);
     match arguments.command.clone() {
         None if arguments.http_listen.is_some() => {
-            service::run(common, || open(url.clone(), IfMissing::Create), &arguments).await
+            service::run(
+                common,
+                || open(url.clone(), MissingDirectoryPolicy::Create),
+                &arguments,
+            )
+            .await
         }
-        None => run::run(common, &open(url, IfMissing::Create)?, &arguments).await,
+        None => run::run(common, &open(url, MissingDirectoryPolicy::Create)?, &arguments).await,
         Some(ArchiveCommand::List { location }) => {
-            list::run(common, &open(location.or(url), IfMissing::Fail)?).await
+            list::run(common, &open(location.or(url), MissingDirectoryPolicy::Fail)?).await
         }
         Some(ArchiveCommand::Verify { location }) => {
-            verify::run(common, &open(location.or(url), IfMissing::Fail)?).await
+            verify::run(common, &open(location.or(url), MissingDirectoryPolicy::Fail)?).await
         }
         Some(ArchiveCommand::Read(mut read)) => {
             read::check_range(&read)?;
             read::run(
                 common,
-                &open(read.location.take().or(url), IfMissing::Fail)?,
+                &open(read.location.take().or(url), MissingDirectoryPolicy::Fail)?,
                 &read,
             )
             .await
@@ -60,17 +65,17 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
             Ok(())
         }
         Some(ArchiveCommand::Restore(mut restore)) => {
-            let store = open(restore.location.take().or(url), IfMissing::Fail)?;
+            let store = open(restore.location.take().or(url), MissingDirectoryPolicy::Fail)?;
             restore::run(common, &store, &restore).await
         }
     }
 }
 
 fn open(
-    location: Option<Location>,
-    if_missing: IfMissing,
+    location: Option<ArchiveLocation>,
+    if_missing: MissingDirectoryPolicy,
     options: &BucketOptions,
-) -> Result<Store, Failure> {
+) -> Result<ArchiveStore, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
             "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
@@ -80,7 +85,7 @@ fn open(
 }
 
 /// The given cluster, or else the only cluster in the archive.
-async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
+async fn cluster(store: &ArchiveStore, given: Option<u64>) -> Result<u64, Failure> {
     let clusters = store.clusters().await?;
     match (given, clusters.as_slice()) {
         (Some(given), clusters) if clusters.contains(&given) => Ok(given),

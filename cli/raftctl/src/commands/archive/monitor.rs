@@ -9,7 +9,7 @@ use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
 };
-use raftlog_archive::Event;
+use raftlog_archive::ArchiverEvent;
 use raftlog_telemetry::http::{Probe, ProbeResult};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -92,10 +92,10 @@ impl Monitor {
         }
     }
 
-    pub(super) fn note(&self, event: &Event) {
+    pub(super) fn note(&self, event: &ArchiverEvent) {
         let mut state = self.state();
         match event {
-            Event::Begun(cluster, end) => {
+            ArchiverEvent::Begun(cluster, end) => {
                 if state.cluster_id.replace(text::id(*cluster)) != Some(text::id(*cluster)) {
                     state.restorable = None;
                     state.damage = None;
@@ -105,10 +105,10 @@ impl Monitor {
                 state.erasure_problem = None;
                 self.archived(&mut state, end.index);
             }
-            Event::Archived(end) => self.archived(&mut state, end.index),
+            ArchiverEvent::Archived(end) => self.archived(&mut state, end.index),
             // The archive of a cluster that is older than it, or was restored, begins with a gap. That does not count as missed operations.
-            Event::Missed(1, last) => self.archived(&mut state, *last),
-            Event::Missed(first, last) => {
+            ArchiverEvent::Missed(1, last) => self.archived(&mut state, *last),
+            ArchiverEvent::Missed(first, last) => {
                 state.gap_index = Some(*last);
                 self.metrics
                     .missed
@@ -116,42 +116,44 @@ impl Monitor {
                 self.archived(&mut state, *last);
             }
             // `archive verify` and `erase status` find these in the archive. A failed trial is a problem only once there is an erasure.
-            Event::WithoutAttributes(..)
-            | Event::CannotErase(_)
-            | Event::ErasureStored(_)
-            | Event::ErasureApplied(_) => {}
-            Event::ErasureProblem(error) => state.erasure_problem = error.as_ref().map(ToString::to_string),
-            Event::Size(bytes) => {
+            ArchiverEvent::WithoutAttributes(..)
+            | ArchiverEvent::CannotErase(_)
+            | ArchiverEvent::ErasureStored(_)
+            | ArchiverEvent::ErasureApplied(_) => {}
+            ArchiverEvent::ErasureProblem(error) => {
+                state.erasure_problem = error.as_ref().map(ToString::to_string)
+            }
+            ArchiverEvent::Size(bytes) => {
                 state.bytes = Some(*bytes);
                 self.metrics.bytes.set(*bytes);
             }
-            Event::Snapshot(position) => {
+            ArchiverEvent::Snapshot(position) => {
                 state.snapshot_index = Some(position.index);
                 state.snapshot_problem = None;
             }
-            Event::NoSnapshot(error) => {
+            ArchiverEvent::NoSnapshot(error) => {
                 state.snapshot_problem = Some(error.to_string());
                 self.metrics.failed_snapshots.inc();
             }
-            Event::ConsumersProblem(error) => {
+            ArchiverEvent::ConsumersProblem(error) => {
                 state.consumers_problem = error.as_ref().map(ToString::to_string);
             }
-            Event::NotDeleted(error) => {
+            ArchiverEvent::NotDeleted(error) => {
                 state.retention_problem = Some(error.to_string());
                 self.metrics.failed_deletions.inc();
             }
-            Event::Restorable => (state.restorable, state.damage) = (Some(true), None),
-            Event::Unrestorable(error) => {
+            ArchiverEvent::Restorable => (state.restorable, state.damage) = (Some(true), None),
+            ArchiverEvent::Unrestorable(error) => {
                 state.restorable = Some(false);
                 state.damage = Some(error.to_string());
             }
-            Event::Repaired(first, last) => {
+            ArchiverEvent::Repaired(first, last) => {
                 self.metrics
                     .repaired
                     .inc_by(last.saturating_sub(*first).saturating_add(1));
             }
-            Event::Failing(error) => state.failure = Some(error.to_string()),
-            Event::Deleted(_) => state.retention_problem = None,
+            ArchiverEvent::Failing(error) => state.failure = Some(error.to_string()),
+            ArchiverEvent::Deleted(_) => state.retention_problem = None,
         }
         self.conclude(&mut state);
     }
@@ -208,7 +210,7 @@ impl Probe for Monitor {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_archive::{Error, object::ArchivePosition};
+    use raftlog_archive::{ArchiveError, object::ArchivePosition};
 
     use super::*;
 
@@ -216,15 +218,15 @@ mod tests {
     fn successful_writes_do_not_make_an_unrestorable_archive_healthy() {
         let monitor = Monitor::new();
         let end = ArchivePosition::default();
-        monitor.note(&Event::Begun(7, end));
+        monitor.note(&ArchiverEvent::Begun(7, end));
         assert_eq!(monitor.status()["restorable"], Value::Null);
-        monitor.note(&Event::Unrestorable(Error::temporary("a hole")));
-        for event in [Event::Archived(end), Event::Begun(7, end)] {
+        monitor.note(&ArchiverEvent::Unrestorable(ArchiveError::temporary("a hole")));
+        for event in [ArchiverEvent::Archived(end), ArchiverEvent::Begun(7, end)] {
             monitor.note(&event);
             assert_eq!(monitor.status()["problem"], "a hole");
             assert!(!monitor.ready().yes && monitor.metrics.failing.get() == 1);
         }
-        monitor.note(&Event::Restorable);
+        monitor.note(&ArchiverEvent::Restorable);
         assert!(monitor.ready().yes && monitor.metrics.restorable.get() == 1);
     }
 
@@ -232,25 +234,29 @@ mod tests {
     fn status_has_the_last_operation_and_the_present_problem() {
         let monitor = Monitor::new();
         let position = ArchivePosition::at;
-        monitor.note(&Event::Begun(7, position(3)));
-        monitor.note(&Event::Size(1_000));
-        monitor.note(&Event::Failing(Error::temporary("no route to the store")));
+        monitor.note(&ArchiverEvent::Begun(7, position(3)));
+        monitor.note(&ArchiverEvent::Size(1_000));
+        monitor.note(&ArchiverEvent::Failing(ArchiveError::temporary(
+            "no route to the store",
+        )));
         let status = monitor.status();
         assert_eq!((&status["index"], &status["bytes"]), (&json!(3), &json!(1_000)));
         assert_eq!(status["problem"], "no route to the store");
         assert!(!monitor.ready().yes);
-        monitor.note(&Event::Archived(position(9)));
+        monitor.note(&ArchiverEvent::Archived(position(9)));
         assert_eq!(monitor.status()["index"], 9);
         assert!(monitor.ready().yes);
-        monitor.note(&Event::Missed(10, 20));
-        monitor.note(&Event::NoSnapshot(Error::temporary("no room")));
+        monitor.note(&ArchiverEvent::Missed(10, 20));
+        monitor.note(&ArchiverEvent::NoSnapshot(ArchiveError::temporary("no room")));
         assert_eq!(monitor.status()["gap_index"], 20);
         assert_eq!(monitor.status()["snapshot_problem"], "no room");
-        monitor.note(&Event::Snapshot(position(20)));
+        monitor.note(&ArchiverEvent::Snapshot(position(20)));
         assert_eq!(monitor.status()["snapshot_problem"], Value::Null);
-        monitor.note(&Event::NotDeleted(Error::temporary("access is denied")));
+        monitor.note(&ArchiverEvent::NotDeleted(ArchiveError::temporary(
+            "access is denied",
+        )));
         assert_eq!(monitor.status()["retention_problem"], "access is denied");
-        monitor.note(&Event::Deleted(0));
+        monitor.note(&ArchiverEvent::Deleted(0));
         assert_eq!(monitor.status()["retention_problem"], Value::Null);
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 
-use raftlog_archive::{Store, contents::Contents, object::Head, operations, segment::Operation};
+use raftlog_archive::{
+    ArchiveStore, contents::ArchiveContents, object::ArchiveObjectHead, operations,
+    segment::ArchivedOperation,
+};
 use raftlog_proto::v1::LoggedOperation;
 
 use super::{args::ReadArgs, cluster};
@@ -20,7 +23,7 @@ impl ReadArgs {
     }
 
     /// The operations that match the filter, or all if there is none.
-    fn select(&self, operations: Vec<Operation>) -> impl Iterator<Item = LoggedOperation> {
+    fn select(&self, operations: Vec<ArchivedOperation>) -> impl Iterator<Item = LoggedOperation> {
         operations
             .into_iter()
             .map(LoggedOperation::from)
@@ -45,7 +48,7 @@ pub(super) fn check_range(arguments: &ReadArgs) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, store: &ArchiveStore, arguments: &ReadArgs) -> Result<(), Failure> {
     let cluster = cluster(store, arguments.cluster).await?;
     let contents = store.contents(cluster).await?;
     let end = match store.end(&contents).await {
@@ -91,7 +94,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
     let mut output = Output::stdout();
     let mut records = Records::new(common.output);
     let mut has_match = false;
-    let mut print = |_: &Head, operations: Vec<Operation>| {
+    let mut print = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| {
         for operation in arguments.select(operations) {
             has_match = true;
             logged_operation::print_with(columns, &operation, None, &mut output, &mut records)?;
@@ -109,14 +112,14 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
 
 /// The part of `range` that has its last `count` matches; `None` if nothing matches.
 async fn last_matches(
-    store: &Store,
-    contents: &Contents,
+    store: &ArchiveStore,
+    contents: &ArchiveContents,
     arguments: &ReadArgs,
     range: RangeInclusive<u64>,
     count: u64,
 ) -> Result<Option<RangeInclusive<u64>>, Failure> {
     let mut indexes = VecDeque::<u64>::new();
-    let mut note = |_: &Head, operations: Vec<Operation>| -> Result<(), Failure> {
+    let mut note = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| -> Result<(), Failure> {
         for operation in arguments.select(operations) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();
@@ -133,7 +136,7 @@ async fn last_matches(
 }
 
 /// The first of the `count` operations that end with `last`, or else the first after a gap among them.
-fn first_of_tail(contents: &Contents, count: u64, last: u64) -> u64 {
+fn first_of_tail(contents: &ArchiveContents, count: u64, last: u64) -> u64 {
     let first = last.saturating_sub(count) + 1;
     let objects = contents.covering(&(first..=last)).iter();
     let oldest = objects.rev().take_while(|listed| !listed.is_gap()).last();
@@ -143,9 +146,9 @@ fn first_of_tail(contents: &Contents, count: u64, last: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use raftlog_archive::{
-        contents::Listed,
-        names::LogName,
-        object::{Format, HEAD_BYTES},
+        contents::ListedLogObject,
+        names::LogObjectName,
+        object::{ArchiveObjectFormat, HEAD_BYTES},
     };
 
     use super::*;
@@ -153,19 +156,19 @@ mod tests {
     #[test]
     fn tail_begins_after_the_last_gap() {
         let log = [(1, 500), (11, HEAD_BYTES as u64), (21, 500), (31, 500)];
-        let contents = Contents {
+        let contents = ArchiveContents {
             log: log
                 .map(|(first, bytes)| {
-                    Listed::whole(
-                        LogName {
-                            format: Format::Plain,
+                    ListedLogObject::whole(
+                        LogObjectName {
+                            format: ArchiveObjectFormat::Plain,
                             first,
                         },
                         bytes,
                     )
                 })
                 .into(),
-            ..Contents::default()
+            ..ArchiveContents::default()
         };
         for (count, last, first) in [
             (3, 40, 38),

@@ -3,8 +3,11 @@
 use std::path::{self, Path};
 
 use raftlog_archive::{
-    Store,
-    restore::{Erasure, Restore, Restored, Target, Undone, WithoutAttributes},
+    ArchiveStore,
+    restore::{
+        ArchiveRestore, RangeWithoutAttributes, RestoreErasure, RestoreTarget, RestoredNodeIdentity,
+        UndoneErasureCounts,
+    },
 };
 
 use raftlog_raft::{ids::MemberId, membership::Member};
@@ -49,7 +52,7 @@ struct PlanView {
     /// The number of operations that would be erased.
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
-    undone: Option<Undone>,
+    undone: Option<UndoneErasureCounts>,
     /// The directory that would get the history; `None` if the node's would.
     replicator_data_dir: Option<String>,
     warnings: Vec<String>,
@@ -61,7 +64,7 @@ struct ResultView {
     undelivered: Option<Undelivered>,
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
-    undone: Option<Undone>,
+    undone: Option<UndoneErasureCounts>,
     /// The directory that has the history; `None` if the node's has.
     replicator_data_dir: Option<String>,
 }
@@ -75,7 +78,7 @@ struct ConsumerView {
     first_needed: u64,
 }
 
-fn consumers(restore: &Restore<'_>) -> Vec<ConsumerView> {
+fn consumers(restore: &ArchiveRestore<'_>) -> Vec<ConsumerView> {
     let views = restore
         .consumers
         .iter()
@@ -88,7 +91,11 @@ fn consumers(restore: &Restore<'_>) -> Vec<ConsumerView> {
     views.collect()
 }
 
-pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
+pub(super) async fn run(
+    common: &Common,
+    store: &ArchiveStore,
+    arguments: &RestoreArgs,
+) -> Result<(), Failure> {
     let directory = NewDirectory {
         path: &arguments.data_dir,
         node: arguments.id,
@@ -96,8 +103,8 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         client_address: arguments.client_address.as_ref(),
     };
     let cluster = cluster(store, arguments.cluster).await?;
-    let target = arguments.at.unwrap_or(Target::Last);
-    let mut restore = Restore::prepare(store, cluster, target).await?;
+    let target = arguments.at.unwrap_or(RestoreTarget::Last);
+    let mut restore = ArchiveRestore::prepare(store, cluster, target).await?;
     rewind::check(store, &restore, target).await?;
     if arguments.without_history {
         restore.omit_history();
@@ -108,11 +115,11 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             .await?;
     }
     restore.check_erasures()?;
-    let erasure = Erasure {
+    let erasure = RestoreErasure {
         subjects: arguments.erase_subject.iter().cloned().collect(),
         indexes: arguments.erase_index.iter().copied().collect(),
     };
-    if erasure != Erasure::default() {
+    if erasure != RestoreErasure::default() {
         restore.erase(erasure).await?;
     }
     let erased = restore.erased.as_ref().map(|erased| erased.operations);
@@ -201,7 +208,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
 }
 
 /// The directory of the replicator, if that gets the history.
-fn replicator_directory<'a>(arguments: &'a RestoreArgs, restore: &Restore<'_>) -> Option<&'a Path> {
+fn replicator_directory<'a>(arguments: &'a RestoreArgs, restore: &ArchiveRestore<'_>) -> Option<&'a Path> {
     let given = arguments.replicator_data_dir.as_deref();
     given.filter(|_| restore.can_move_history())
 }
@@ -231,9 +238,9 @@ fn incomplete(failure: Failure, of_node: &NewDirectory<'_>, replicator: Option<&
 async fn write(
     directory: &Path,
     replicator: Option<&Path>,
-    restore: &Restore<'_>,
+    restore: &ArchiveRestore<'_>,
     node: Member,
-) -> Result<Restored, Failure> {
+) -> Result<RestoredNodeIdentity, Failure> {
     let open = |path| {
         FileDisk::open(path)
             .map(FileDisk::allocating)
@@ -256,19 +263,19 @@ async fn write(
     Ok(restored?)
 }
 
-fn own_time(restore: &Restore<'_>) -> Option<String> {
+fn own_time(restore: &ArchiveRestore<'_>) -> Option<String> {
     attributes::time(restore.time?.0)
 }
 
 /// A line for each way in which the result differs from what was asked for, or from the archived cluster.
-fn warnings(restore: &Restore<'_>) -> Vec<String> {
+fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     let rounded = restore.rounded_from.map(|asked| {
         format!(
             "operation {asked} is inside a submission, which is restored as a whole or not at all: the target is rounded down to operation {}",
             restore.target.index
         )
     });
-    let plain = restore.without_attributes().map(|WithoutAttributes { first, last, is_certain }| {
+    let plain = restore.without_attributes().map(|RangeWithoutAttributes { first, last, is_certain }| {
         let (verb, why) = if is_certain {
             ("lack", "an archiver of an earlier version wrote them at feature level 3")
         } else {
@@ -294,22 +301,26 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
              OUT_OF_RANGE until you drop operations or reset it: see 'raftctl consumer show {name}'"
         )
     });
-    let rewound = consumers(restore)
-        .into_iter()
-        .filter(|consumer| restore.doubts.rewound.iter().any(|name| **name == consumer.name));
+    let rewound = consumers(restore).into_iter().filter(|consumer| {
+        restore
+            .consumer_caveats
+            .rewound
+            .iter()
+            .any(|name| **name == consumer.name)
+    });
     let rewound = rewound.map(|ConsumerView { name, first_needed, .. }| {
         format!(
             "the archive does not show how far consumer {name} had got at the target, so it gets all operations from {first_needed} on: \
              if you know a later start, run 'raftctl consumer reset {name} --start INDEX' before its workers start"
         )
     });
-    let filters = restore.doubts.other_filters.iter().map(|name| {
+    let filters = restore.consumer_caveats.other_filters.iter().map(|name| {
         format!(
             "the filter of consumer {name} has changed around the target, and it gets the earlier one: check 'raftctl consumer show {name}', \
              and reset it after you widen its filter, or it skips the restored operations of the added subjects"
         )
     });
-    let tables = restore.doubts.lacks_tables.then(|| {
+    let tables = restore.consumer_caveats.lacks_tables.then(|| {
         "tables of consumers from around the target were deleted or are corrupt, so a consumer or a reset from that time may be missing: \
          check 'raftctl consumer list' before workers start"
             .to_owned()
@@ -329,7 +340,7 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
 }
 
 /// A line about the directory that gets the history, if there is a choice or the user has made one.
-fn history_plan(arguments: &RestoreArgs, restore: &Restore<'_>) -> String {
+fn history_plan(arguments: &RestoreArgs, restore: &ArchiveRestore<'_>) -> String {
     match &arguments.replicator_data_dir {
         Some(path) if restore.can_move_history() => format!(
             "{} becomes the data directory of the node's replicator, and gets the history, compressed.\n",
@@ -349,7 +360,12 @@ fn history_plan(arguments: &RestoreArgs, restore: &Restore<'_>) -> String {
 }
 
 /// Describes the target, the loss, and the steps to confirm.
-fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Member) -> String {
+fn plan(
+    arguments: &RestoreArgs,
+    store: &ArchiveStore,
+    restore: &ArchiveRestore<'_>,
+    node: &Member,
+) -> String {
     let index = restore.target.index;
     let cluster = text::id(restore.cluster);
     let received = match (own_time(restore), restore.received) {

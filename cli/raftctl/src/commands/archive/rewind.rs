@@ -6,10 +6,10 @@
 use std::{env, ffi::OsString};
 
 use raftlog_archive::{
-    BucketOptions, Error, IfMissing, Location, Store,
-    descendants::{self, Descendants, Newer},
+    ArchiveError, ArchiveLocation, ArchiveStore, BucketOptions, MissingDirectoryPolicy,
+    descendants::{self, DescendantClusters, DescendantOperations},
     open_bucket, open_directory,
-    restore::{Restore, Target},
+    restore::{ArchiveRestore, RestoreTarget},
 };
 use raftlog_raft::ids::ClusterId;
 use serde_json::json;
@@ -27,8 +27,8 @@ const OWN_PREFIX: &str = "RAFTCTL_OWN_STORE_";
 const ORIGIN_PREFIX: &str = "RAFTCTL_ORIGIN_STORE_";
 
 /// The warning about a descendant in the restored archive itself.
-pub(super) async fn warning(origin: &Store, restore: &Restore<'_>) -> Option<String> {
-    Some(match Descendants::find(origin, origin, restore).await {
+pub(super) async fn warning(origin: &ArchiveStore, restore: &ArchiveRestore<'_>) -> Option<String> {
+    Some(match DescendantClusters::find(origin, origin, restore).await {
         Ok(descendants) => format!(
             "{}: to keep them, give that ID as --cluster",
             descendants.newest()?
@@ -40,7 +40,11 @@ pub(super) async fn warning(origin: &Store, restore: &Restore<'_>) -> Option<Str
 }
 
 /// Fails, and tells the operator why, if the new cluster's own archive has newer operations or cannot be read.
-pub(super) async fn check(origin: &Store, restore: &Restore<'_>, target: Target) -> Result<(), Failure> {
+pub(super) async fn check(
+    origin: &ArchiveStore,
+    restore: &ArchiveRestore<'_>,
+    target: RestoreTarget,
+) -> Result<(), Failure> {
     let why = match unconfirmed_loss(origin, restore, target).await {
         Ok(None) => return Ok(()),
         Ok(Some(newer)) => {
@@ -57,20 +61,20 @@ pub(super) async fn check(origin: &Store, restore: &Restore<'_>, target: Target)
 
 /// An explicit target confirms the loss, but only for its first restore.
 async fn unconfirmed_loss(
-    origin: &Store,
-    restore: &Restore<'_>,
-    target: Target,
-) -> Result<Option<Newer>, Error> {
+    origin: &ArchiveStore,
+    restore: &ArchiveRestore<'_>,
+    target: RestoreTarget,
+) -> Result<Option<DescendantOperations>, ArchiveError> {
     let Some(own) = own_archive()? else {
         return Ok(None);
     };
-    let descendants = Descendants::find(&own, origin, restore).await?;
-    let is_confirmed = target != Target::Last && !descendants.was_restored_to(target).await?;
+    let descendants = DescendantClusters::find(&own, origin, restore).await?;
+    let is_confirmed = target != RestoreTarget::Last && !descendants.was_restored_to(target).await?;
     Ok(descendants.newest().filter(|_| !is_confirmed))
 }
 
 /// Records the target for the [`check`] of a later restore.
-pub(super) async fn note_target(cluster: ClusterId, target: Target) {
+pub(super) async fn note_target(cluster: ClusterId, target: RestoreTarget) {
     if let Ok(Some(own)) = own_archive()
         && let Err(error) = descendants::note_target(&own, cluster, target).await
     {
@@ -80,19 +84,19 @@ pub(super) async fn note_target(cluster: ClusterId, target: Target) {
     }
 }
 
-fn own_archive() -> Result<Option<Store>, Error> {
+fn own_archive() -> Result<Option<ArchiveStore>, ArchiveError> {
     let Ok(url) = env::var(OWN_ARCHIVE) else {
         return Ok(None);
     };
-    let location =
-        Location::parse(&url).map_err(|error| Error::lasting(format!("{OWN_ARCHIVE}: {error}")))?;
+    let location = ArchiveLocation::parse(&url)
+        .map_err(|error| ArchiveError::permanent(format!("{OWN_ARCHIVE}: {error}")))?;
     let options = BucketOptions {
         endpoint: env::var(OWN_ENDPOINT).ok(),
         ..BucketOptions::default()
     };
     let store = match location {
-        Location::Directory(path) => open_directory(&path, IfMissing::Create),
-        Location::Bucket(bucket) => open_bucket(&bucket, &options, own_variable, &mut print_warning),
+        ArchiveLocation::Directory(path) => open_directory(&path, MissingDirectoryPolicy::Create),
+        ArchiveLocation::Bucket(bucket) => open_bucket(&bucket, &options, own_variable, &mut print_warning),
     };
     store.map(Some)
 }

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
-use raftlog_archive::{Archiver, Event, Settings, Store};
+use raftlog_archive::{ArchiveStore, ArchiverConfig, ArchiverEvent, ClusterArchiver};
 use raftlog_process::signals::Signals;
 use raftlog_process::systemd::{JournalPriority, LogDestination};
 use serde::Serialize;
@@ -34,7 +34,11 @@ struct EventView {
     keep_seconds: Option<f64>,
 }
 
-pub(super) async fn run(common: &Common, store: &Store, arguments: &ArchiveArgs) -> Result<(), Failure> {
+pub(super) async fn run(
+    common: &Common,
+    store: &ArchiveStore,
+    arguments: &ArchiveArgs,
+) -> Result<(), Failure> {
     announce(common, arguments)?;
     archive(common, store, arguments, &mut signals()?, &mut |_| {}).await
 }
@@ -62,10 +66,10 @@ pub(super) fn signals() -> Result<Signals, Failure> {
 /// Archives until a signal arrives, or an error that lasts. `note` gets every event.
 pub(super) async fn archive(
     common: &Common,
-    store: &Store,
+    store: &ArchiveStore,
     arguments: &ArchiveArgs,
     signals: &mut Signals,
-    note: &mut dyn FnMut(&Event),
+    note: &mut dyn FnMut(&ArchiverEvent),
 ) -> Result<(), Failure> {
     raftlog_process::heap::reuse_blocks(REUSED_BLOCK_BYTES);
     let source = source::open(common, arguments.snapshot_timeout).await?;
@@ -76,10 +80,10 @@ pub(super) async fn archive(
     } else {
         ProgressBar::hidden()
     };
-    let archiver = Archiver {
+    let archiver = ClusterArchiver {
         source: &source,
         store,
-        settings: Settings {
+        settings: ArchiverConfig {
             flush_interval: arguments.flush_interval,
             snapshot_every: arguments.snapshot_every,
             keep: arguments.keep.as_ref().map(|keep| keep.period),
@@ -126,34 +130,38 @@ fn print(
     output.flush()
 }
 
-fn priority(event: &Event) -> JournalPriority {
+fn priority(event: &ArchiverEvent) -> JournalPriority {
     match event {
-        Event::Missed(2.., _) | Event::Unrestorable(_) | Event::ErasureProblem(_) => JournalPriority::Error,
-        Event::Missed(..)
-        | Event::WithoutAttributes(..)
-        | Event::NoSnapshot(_)
-        | Event::ConsumersProblem(_)
-        | Event::NotDeleted(_)
-        | Event::CannotErase(_)
-        | Event::Failing(_) => JournalPriority::Warning,
+        ArchiverEvent::Missed(2.., _) | ArchiverEvent::Unrestorable(_) | ArchiverEvent::ErasureProblem(_) => {
+            JournalPriority::Error
+        }
+        ArchiverEvent::Missed(..)
+        | ArchiverEvent::WithoutAttributes(..)
+        | ArchiverEvent::NoSnapshot(_)
+        | ArchiverEvent::ConsumersProblem(_)
+        | ArchiverEvent::NotDeleted(_)
+        | ArchiverEvent::CannotErase(_)
+        | ArchiverEvent::Failing(_) => JournalPriority::Warning,
         _ => JournalPriority::Info,
     }
 }
 
 /// `None` for events that only the status shows.
-fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView> {
-    let keep = settings.keep.filter(|_| matches!(event, Event::Begun(..)));
+fn describe(store: &ArchiveStore, settings: ArchiverConfig, event: ArchiverEvent) -> Option<EventView> {
+    let keep = settings
+        .keep
+        .filter(|_| matches!(event, ArchiverEvent::Begun(..)));
     let url = store.url();
     let priority = priority(&event);
     let (event, index, message) = match event {
-        Event::Size(_)
-        | Event::Deleted(0)
-        | Event::Restorable
-        | Event::ConsumersProblem(None)
-        | Event::ErasureProblem(None) => {
+        ArchiverEvent::Size(_)
+        | ArchiverEvent::Deleted(0)
+        | ArchiverEvent::Restorable
+        | ArchiverEvent::ConsumersProblem(None)
+        | ArchiverEvent::ErasureProblem(None) => {
             return None;
         }
-        Event::Begun(cluster, end) => {
+        ArchiverEvent::Begun(cluster, end) => {
             let from = end.index + 1;
             let message = format!(
                 "archiving cluster {} to {url}, from operation {from} on",
@@ -161,25 +169,25 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
             );
             ("begun", Some(end.index), message)
         }
-        Event::Archived(end) => (
+        ArchiverEvent::Archived(end) => (
             "archived",
             Some(end.index),
             format!("archived the operations up to {}", end.index),
         ),
-        Event::Missed(1, last) => (
+        ArchiverEvent::Missed(1, last) => (
             "missed",
             Some(last),
             format!(
                 "the archive begins after operation {last}: the replicators do not have all earlier operations"
             ),
         ),
-        Event::Missed(first, last) => {
+        ArchiverEvent::Missed(first, last) => {
             let message = format!(
                 "operations {first} to {last} are missing: the replicators dropped them before they were archived; raise their --retain flags"
             );
             ("missed", Some(last), message)
         }
-        Event::WithoutAttributes(first, last) => (
+        ArchiverEvent::WithoutAttributes(first, last) => (
             "without-attributes",
             Some(last),
             format!(
@@ -187,38 +195,40 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
                  them, and the replicators have dropped them"
             ),
         ),
-        Event::Snapshot(position) => (
+        ArchiverEvent::Snapshot(position) => (
             "snapshot",
             Some(position.index),
             format!("archived a snapshot after operation {}", position.index),
         ),
-        Event::NoSnapshot(error) => (
+        ArchiverEvent::NoSnapshot(error) => (
             "no-snapshot",
             None,
             format!("there is no new snapshot, and operations are archived nevertheless: {error}"),
         ),
-        Event::ConsumersProblem(Some(error)) => (
+        ArchiverEvent::ConsumersProblem(Some(error)) => (
             "no-consumers",
             None,
             format!(
                 "the positions of consumers or of the executor are not archived, and operations are archived nevertheless: {error}"
             ),
         ),
-        Event::Deleted(objects) => {
+        ArchiverEvent::Deleted(objects) => {
             let message = format!(
                 "deleted {}, which are older than --keep",
                 count(objects, "object")
             );
             ("deleted", None, message)
         }
-        Event::NotDeleted(error) => ("not-deleted", None, format!("old objects remain: {error}")),
-        Event::Unrestorable(error) => ("unrestorable", None, format!("repairing the archive: {error}")),
-        Event::Repaired(first, last) => (
+        ArchiverEvent::NotDeleted(error) => ("not-deleted", None, format!("old objects remain: {error}")),
+        ArchiverEvent::Unrestorable(error) => {
+            ("unrestorable", None, format!("repairing the archive: {error}"))
+        }
+        ArchiverEvent::Repaired(first, last) => (
             "repaired",
             None,
             format!("operations {first} to {last} had disappeared from {url}, and are archived again"),
         ),
-        Event::ErasureStored(index) => (
+        ArchiverEvent::ErasureStored(index) => (
             "erasure-stored",
             Some(index),
             format!(
@@ -226,18 +236,20 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
                 humantime::format_duration(settings.erase_after)
             ),
         ),
-        Event::ErasureApplied(index) => (
+        ArchiverEvent::ErasureApplied(index) => (
             "erasure-applied",
             Some(index),
             format!("removed the data of erasure {index}"),
         ),
-        Event::ErasureProblem(Some(error)) => ("not-erased", None, format!("erased data remain: {error}")),
-        Event::CannotErase(error) => (
+        ArchiverEvent::ErasureProblem(Some(error)) => {
+            ("not-erased", None, format!("erased data remain: {error}"))
+        }
+        ArchiverEvent::CannotErase(error) => (
             "cannot-erase",
             None,
             format!("a trial has failed, so an erasure may not finish in this bucket: {error}"),
         ),
-        Event::Failing(error) => ("failing", None, format!("trying again: {error}")),
+        ArchiverEvent::Failing(error) => ("failing", None, format!("trying again: {error}")),
     };
     Some(EventView {
         event,

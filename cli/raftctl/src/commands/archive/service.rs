@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftlog_archive::{Event, Store};
+use raftlog_archive::{ArchiveStore, ArchiverEvent};
 use raftlog_net::listener::Connections;
 use raftlog_telemetry::http;
 use tokio::time::sleep;
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Archives until the process is stopped.
 pub(super) async fn run(
     common: &Common,
-    open: impl Fn() -> Result<Store, Failure>,
+    open: impl Fn() -> Result<ArchiveStore, Failure>,
     arguments: &ArchiveArgs,
 ) -> Result<(), Failure> {
     let mut opened = open();
@@ -41,7 +41,7 @@ pub(super) async fn run(
     loop {
         let ended = match opened {
             Ok(store) => {
-                let mut note = |event: &Event| monitor.note(event);
+                let mut note = |event: &ArchiverEvent| monitor.note(event);
                 archive(common, &store, arguments, &mut signals, &mut note).await
             }
             Err(failure) => Err(failure),

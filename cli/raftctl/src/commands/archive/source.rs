@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftlog_archive::{ClusterSource, Error, Finder, Replicators, objects::ArchiveFuture};
+use raftlog_archive::{
+    ArchiveError, ClusterSource, ReplicatorFinder, SourceReplicators, backend::ArchiveFuture,
+};
 use raftlog_client::Options;
 
 use crate::{common::Common, failure::Failure, replicators};
@@ -23,9 +25,9 @@ pub(super) async fn open(common: &Common, snapshot_timeout: Duration) -> Result<
     ))
 }
 
-async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
+async fn find(common: &Common, limit: Duration) -> Result<SourceReplicators, Failure> {
     let found = replicators::find(common, limit).await?;
-    Ok(Replicators {
+    Ok(SourceReplicators {
         log: common
             .log_of(found.endpoints.clone(), Options::default())?
             .for_archiver()
@@ -40,13 +42,13 @@ async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> 
 #[derive(Debug)]
 struct Flags(Common);
 
-impl Finder for Flags {
-    fn find(&self) -> ArchiveFuture<'_, Replicators> {
+impl ReplicatorFinder for Flags {
+    fn find(&self) -> ArchiveFuture<'_, SourceReplicators> {
         Box::pin(async {
             find(&self.0, FIND_AGAIN_TIMEOUT)
                 .await
                 .map_err(|failure| match failure {
-                    Failure::Exit { message, .. } => Error::temporary(message),
+                    Failure::Exit { message, .. } => ArchiveError::temporary(message),
                     Failure::OutputClosed => unreachable!("the search for replicators prints nothing"),
                 })
         })

@@ -1,6 +1,6 @@
 //! `archive verify`.
 
-use raftlog_archive::{Store, names, verify};
+use raftlog_archive::{ArchiveStore, names, verify};
 
 use crate::{
     common::Common,
@@ -9,14 +9,14 @@ use crate::{
     text::count,
 };
 
-pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Failure> {
     let mut output = Output::stdout();
     let mut records = Records::new(common.output);
     let mut problems = Vec::new();
     let mut unavailable = 0;
     let mut unrestorable = None;
     let clusters = store.clusters().await?;
-    if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
+    if clusters.is_empty() && store.read(names::CREATE_ONLY_CHECK).await?.is_none() {
         return Err(Failure::failed(format!(
             "{} contains no archive: check the URL",
             store.url()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_archive::erasures::{Progress, progress, progress_of_rules};
-use raftlog_archive::{Error, IfMissing, Location, Provider, Store};
+use raftlog_archive::erasures::{ArchiveErasureProgress, progress, progress_of_rules};
+use raftlog_archive::{ArchiveError, ArchiveLocation, ArchiveStore, CloudProvider, MissingDirectoryPolicy};
 use raftlog_health::Situation;
 use tokio::sync::Mutex;
 
@@ -18,10 +18,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_MAX: Duration = Duration::from_mins(5);
 
 pub(super) struct Archive {
-    store: Store,
+    store: ArchiveStore,
     cluster: u64,
     /// The result of the last search.
-    searched: Mutex<Option<Progress>>,
+    searched: Mutex<Option<ArchiveErasureProgress>>,
     /// Whether its provider keeps overwritten objects unless that is turned off.
     pub(super) soft_deletes_by_default: bool,
 }
@@ -31,7 +31,11 @@ impl Archive {
         let Some(location) = &arguments.archive else {
             return Ok(None);
         };
-        let store = archives::open(location, IfMissing::Fail, &arguments.bucket.clone().into())?;
+        let store = archives::open(
+            location,
+            MissingDirectoryPolicy::Fail,
+            &arguments.bucket.clone().into(),
+        )?;
         let nodes = Survey::new(common, ANSWER_TIMEOUT)?.nodes().await;
         let cluster = Situation::new(&nodes)
             .members
@@ -40,7 +44,7 @@ impl Archive {
         let unknown = "no member tells the ID of the cluster: see 'raftctl status'";
         let cluster = cluster.ok_or_else(|| Failure::failed(unknown))?;
         let soft_deletes_by_default =
-            matches!(location, Location::Bucket(bucket) if bucket.provider == Provider::Google);
+            matches!(location, ArchiveLocation::Bucket(bucket) if bucket.provider == CloudProvider::Google);
         Ok(Some(Self {
             store,
             cluster,
@@ -74,7 +78,7 @@ impl Archive {
     }
 
     /// A search lists the whole archive, and a wait may last a week. So it searches again only if the rules tell something else.
-    async fn progress(&self, index: u64) -> Result<Progress, Error> {
+    async fn progress(&self, index: u64) -> Result<ArchiveErasureProgress, ArchiveError> {
         let mut searched = self.searched.lock().await;
         if let Some(last) = &*searched
             && *last == progress_of_rules(&self.store, self.cluster, index).await?
@@ -101,28 +105,28 @@ impl Archive {
     }
 }
 
-fn describe(progress: Progress) -> (State, String) {
+fn describe(progress: ArchiveErasureProgress) -> (State, String) {
     match progress {
-        Progress::Applied => (State::Done, String::new()),
-        Progress::NotStored => (
+        ArchiveErasureProgress::Applied => (State::Done, String::new()),
+        ArchiveErasureProgress::NotStored => (
             State::Pending,
             "it lacks the erasure: check the URL, and that an archiver of this version runs".to_owned(),
         ),
-        Progress::Stored(time) => (
+        ArchiveErasureProgress::Stored(time) => (
             State::Pending,
             format!(
                 "it has had the erasure since {}, and keeps the data for --erase-after; after that, see the archiver's output",
                 archives::utc(time)
             ),
         ),
-        Progress::Predecessor(cluster) => (
+        ArchiveErasureProgress::Predecessor(cluster) => (
             State::Blocked,
             format!(
                 "the predecessor of this cluster has the data: once you can do without it, delete the objects under {}/",
                 text::id(cluster)
             ),
         ),
-        Progress::WithoutSubjects(name) => (
+        ArchiveErasureProgress::WithoutSubjects(name) => (
             State::Blocked,
             format!(
                 "an earlier archiver wrote {name} without subjects: archive the cluster to a new URL, and delete this archive"

@@ -9,7 +9,7 @@ mod waiting;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use raftlog_archive::Location;
+use raftlog_archive::ArchiveLocation;
 use raftlog_proto::v1::EraseRequest;
 use raftlog_replicate_log::erasure::Erasure;
 use serde::Serialize;
@@ -60,8 +60,8 @@ pub(crate) struct EraseArgs {
     #[arg(long, global = true)]
     wait: bool,
     /// URL of the cluster's archive. `erase` first waits until it has the operations, so that a mistake can be undone. `status` checks it too
-    #[arg(long, global = true, value_name = "URL", value_parser = Location::parse)]
-    archive: Option<Location>,
+    #[arg(long, global = true, value_name = "URL", value_parser = ArchiveLocation::parse)]
+    archive: Option<ArchiveLocation>,
     /// Time limit for each call and each wait [default: 30s for a call, 5m for the archive to catch up, none for --wait]
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,

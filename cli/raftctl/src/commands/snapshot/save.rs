@@ -9,7 +9,7 @@ use std::{
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use raftlog_archive::snapshot::Metadata;
+use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_client::{Client, Endpoint};
 use raftlog_consumers::CHECKPOINT_INTERVAL;
 use raftlog_proto::{error, reason, v1};
@@ -174,7 +174,8 @@ impl Source<'_> {
 
     /// Downloads the replicated state and changes it. That comes first, because a file begins with its CRC.
     async fn ending(self, caught_up: &[String]) -> Result<Option<Ending>, DownloadError> {
-        let Some(metadata) = Metadata::decode(&self.manifest.metadata).filter(|_| !caught_up.is_empty())
+        let Some(metadata) =
+            NodeSnapshotMetadata::decode(&self.manifest.metadata).filter(|_| !caught_up.is_empty())
         else {
             return Ok(None);
         };

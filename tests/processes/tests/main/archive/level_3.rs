@@ -149,9 +149,9 @@ async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
     for operation in watched(cluster).await {
         let term = operation["term"].as_u64().expect("a term");
         let data = operation["operation"].as_str().expect("text").to_owned();
-        let position = segment::next(positions[log.len()], term, data.as_bytes());
+        let position = segment::next_position(positions[log.len()], term, data.as_bytes());
         positions.push(position);
-        log.push(segment::Operation {
+        log.push(segment::ArchivedOperation {
             position,
             term,
             received: 1,

@@ -1,4 +1,4 @@
-//! Reads the log, and writes the objects that [`Chain`] decides.
+//! Reads the log, and writes the objects that [`SegmentChain`] decides.
 
 use std::time::Duration;
 
@@ -6,54 +6,54 @@ use raftlog_proto::v1::LoggedOperation;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
-    Backoff, Ended, Event, RETRIES, Session,
-    resume::{self, Resume},
+    ArchiverEvent, ArchiverSession, ArchiverSessionEnd, Backoff, RETRIES,
+    resume::{self, ArchiverResumePoint},
 };
 use crate::{
-    chain::{Chain, Object},
-    contents::Listed,
-    erasures::Erasures,
-    error::{Error, unless_temporary},
-    names::LogName,
-    object::{ArchivePosition, Format, Head, Kind},
-    segment::Operation,
-    source::{Next, Operations as _, Source, Until},
+    chain::{EncodedLogObject, SegmentChain},
+    contents::ListedLogObject,
+    erasures::ErasuresByIndex,
+    error::{ArchiveError, unless_temporary},
+    names::LogObjectName,
+    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    segment::ArchivedOperation,
+    source::{ArchiveSource, SourceOperationStream as _, SourceReadEvent, SourceReadLimit},
 };
 
 /// The end of the archive counts as known for at most this time. Later, retention of another archiver may have deleted the objects that
 /// follow.
-const END_KNOWN: Duration = Duration::from_hours(1);
+const KNOWN_END_TTL: Duration = Duration::from_hours(1);
 /// With a short retention period, the end counts as known for only this part of the period, so that the archiver looks again well before
 /// retention can delete those objects.
-const END_KNOWN_KEEP_DIVISOR: u32 = 2;
-/// Time limit for the look at the previous object after a write, during which nothing is archived.
-const LOOK_BACK_MAX: Duration = Duration::from_secs(2);
+const KNOWN_END_KEEP_DIVISOR: u32 = 2;
+/// Time limit for checking the previous object after a write. Nothing is archived meanwhile.
+const PREVIOUS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of a step: how the session ends, if it does.
-type Step = Result<Option<Ended>, Error>;
+type CopyStepResult = Result<Option<ArchiverSessionEnd>, ArchiveError>;
 
 /// The part of a session that copies operations. Every call may be interrupted, because an interrupted write is like a lost response.
-pub(super) struct Copying<'a, S> {
-    session: &'a Session<'a, S>,
-    chain: Chain,
+pub(super) struct LogCopier<'a, S> {
+    session: &'a ArchiverSession<'a, S>,
+    chain: SegmentChain,
     backoff: Backoff,
     /// No write is tried before this time.
     retry_at: Instant,
     /// The last operation in the snapshot of the latest gap.
     gap_snapshot: u64,
     /// The name of the last object of the log.
-    last_object: Option<LogName>,
+    last_object: Option<LogObjectName>,
     /// The last operation in the archive before the latest gap, with or without its attributes.
     covered: u64,
     /// The erasures that were read, and have no rule yet. They are written at once, and before their operations.
-    erasures: Erasures,
+    erasures: ErasuresByIndex,
 }
 
-impl<'a, S: Source> Copying<'a, S> {
-    pub(super) fn new(session: &'a Session<'a, S>, resume: Resume) -> Self {
+impl<'a, S: ArchiveSource> LogCopier<'a, S> {
+    pub(super) fn new(session: &'a ArchiverSession<'a, S>, resume: ArchiverResumePoint) -> Self {
         Self {
             session,
-            chain: Chain::new(
+            chain: SegmentChain::new(
                 session.cluster,
                 resume.after,
                 session.settings.flush_interval,
@@ -64,7 +64,7 @@ impl<'a, S: Source> Copying<'a, S> {
             gap_snapshot: 0,
             last_object: resume.object,
             covered: 0,
-            erasures: Erasures::new(),
+            erasures: ErasuresByIndex::new(),
         }
     }
 
@@ -73,7 +73,7 @@ impl<'a, S: Source> Copying<'a, S> {
         self.chain.end()
     }
 
-    pub(super) async fn run(&mut self) -> Result<Ended, Error> {
+    pub(super) async fn run(&mut self) -> Result<ArchiverSessionEnd, ArchiveError> {
         let mut operations = self.read();
         let mut awaited = self.session.awaited.subscribe();
         loop {
@@ -82,11 +82,11 @@ impl<'a, S: Source> Copying<'a, S> {
                 _ = awaited.changed() => None,
                 () = sleep_until(due.unwrap_or(self.retry_at)), if due.is_some() => self.try_write().await?,
                 next = operations.next() => match next {
-                    Ok(Next::Operations(read)) => self.take(read).await?,
-                    Ok(Next::End) => self.flush().await?.or(Some(Ended::Complete)),
-                    Ok(Next::OtherHistory) => self.flush().await?.or(Some(Ended::Outdated)),
-                    Ok(Next::NoLongerHeld) => {
-                        let ended = self.skip().await?;
+                    Ok(SourceReadEvent::Operations(read)) => self.take(read).await?,
+                    Ok(SourceReadEvent::End) => self.flush().await?.or(Some(ArchiverSessionEnd::Complete)),
+                    Ok(SourceReadEvent::SourceChanged) => self.flush().await?.or(Some(ArchiverSessionEnd::Outdated)),
+                    Ok(SourceReadEvent::NoLongerHeld) => {
+                        let ended = self.write_gap().await?;
                         operations = self.read();
                         ended
                     }
@@ -112,46 +112,46 @@ impl<'a, S: Source> Copying<'a, S> {
         if self.end().index < awaited && awaited <= self.chain.last().index {
             return Some(self.retry_at);
         }
-        Some(self.retry_at.max(self.session.started.steady + due))
+        Some(self.retry_at.max(self.session.started.monotonic + due))
     }
 
     fn read(&self) -> S::Operations {
-        let Session {
+        let ArchiverSession {
             source,
             cluster,
             settings,
             ..
         } = self.session;
         let until = if settings.once {
-            Until::Current
+            SourceReadLimit::Current
         } else {
-            Until::Stopped
+            SourceReadLimit::Stopped
         };
         source.operations(*cluster, self.end().index + 1, until)
     }
 
-    async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
+    async fn take(&mut self, read: Vec<LoggedOperation>) -> CopyStepResult {
         self.session.arrived.notify_one();
         let time = (self.session.wall)();
-        let now = self.session.started.steady.elapsed();
+        let now = self.session.started.monotonic.elapsed();
         for operation in read {
             if self.chain.is_full()
                 && let Some(ended) = self.flush().await?
             {
                 return Ok(Some(ended));
             }
-            let operation = Operation::from_logged(operation, time)?;
+            let operation = ArchivedOperation::from_logged(operation, time)?;
             let erasure = operation
                 .erasure()
                 .map(|erasure| (operation.position.index, erasure));
-            self.chain.take(operation, now)?;
+            self.chain.push(operation, now)?;
             self.erasures.extend(erasure);
         }
         Ok(None)
     }
 
     /// Tries to write until no whole submission waits.
-    async fn flush(&mut self) -> Step {
+    async fn flush(&mut self) -> CopyStepResult {
         while self.chain.due().is_some() || !self.erasures.is_empty() {
             sleep_until(self.retry_at).await;
             if let Some(ended) = self.try_write().await? {
@@ -162,10 +162,10 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// After a failure of the store, the operations keep waiting, with the times at which they were received.
-    async fn try_write(&mut self) -> Step {
+    async fn try_write(&mut self) -> CopyStepResult {
         match self.write().await {
             Err(error) if error.is_temporary() && !self.session.settings.once => {
-                (self.session.report)(Event::Failing(error));
+                (self.session.report)(ArchiverEvent::Failing(error));
                 self.retry_at = Instant::now() + self.backoff.fail();
                 Ok(None)
             }
@@ -177,7 +177,7 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// Writes the operations that wait.
-    pub(super) async fn write(&mut self) -> Step {
+    pub(super) async fn write(&mut self) -> CopyStepResult {
         while let Some(entry) = self.erasures.first_entry() {
             self.session.store_rule(*entry.key(), entry.get()).await?;
             entry.remove();
@@ -191,16 +191,16 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// Writes a gap, because the next operation is lost, and continues with the operations that replicators hold.
-    async fn skip(&mut self) -> Step {
+    async fn write_gap(&mut self) -> CopyStepResult {
         if let Some(ended) = self.flush().await? {
             return Ok(Some(ended));
         }
         // Another archiver may have archived the operation.
         if !self.is_at_end().await? {
-            return Ok(Some(Ended::Outdated));
+            return Ok(Some(ArchiverSessionEnd::Outdated));
         }
         let next = self.end().index + 1;
-        let Session { store, cluster, .. } = *self.session;
+        let ArchiverSession { store, cluster, .. } = *self.session;
         let contents = store.contents(cluster).await?;
         self.covered = unless_temporary(store.end(&contents).await)?.map_or(0, |end| end.index);
         self.session.store_missed_rules(&contents).await?;
@@ -217,21 +217,19 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// Whether the next name is still the right one to write to. Looks again if the end of the archive was seen long ago.
-    async fn may_continue(&mut self) -> Result<bool, Error> {
-        let known = self
-            .session
-            .settings
-            .keep
-            .map_or(END_KNOWN, |keep| END_KNOWN.min(keep / END_KNOWN_KEEP_DIVISOR));
+    async fn may_continue(&mut self) -> Result<bool, ArchiveError> {
+        let known = self.session.settings.keep.map_or(KNOWN_END_TTL, |keep| {
+            KNOWN_END_TTL.min(keep / KNOWN_END_KEEP_DIVISOR)
+        });
         if !self.chain.is_outdated((self.session.wall)(), known) {
             return Ok(true);
         }
         self.is_at_end().await
     }
 
-    /// Looks whether the archive still ends with the last operation that is known to be archived.
-    async fn is_at_end(&mut self) -> Result<bool, Error> {
-        let Session {
+    /// Checks whether the archive still ends with the last operation that is known to be archived.
+    async fn is_at_end(&mut self) -> Result<bool, ArchiveError> {
+        let ArchiverSession {
             store, cluster, wall, ..
         } = *self.session;
         let now = wall();
@@ -239,23 +237,25 @@ impl<'a, S: Source> Copying<'a, S> {
         let attributes_from = self.session.attributes_from.get();
         let still = resume::find(store, &contents, attributes_from).await?.after == self.end();
         if still {
-            self.chain.saw_end(now);
+            self.chain.confirm_end(now);
         }
         Ok(still)
     }
 
     /// Creates the next object, or else continues after the object that has its name.
-    async fn create(&mut self, object: Object) -> Step {
+    async fn create(&mut self, object: EncodedLogObject) -> CopyStepResult {
         if !self.may_continue().await? {
-            return Ok(Some(Ended::Outdated));
+            return Ok(Some(ArchiverSessionEnd::Outdated));
         }
         let name = object.name;
         let head = self.session.append(&mut self.chain, object).await?;
         let previous = self.last_object.replace(name);
         self.session.archived.send_replace(self.end().index);
         self.report(&head);
-        if (head.format, head.kind, head.before.attributes_hash) == (Format::Attributes, Kind::Segment, 0) {
-            self.session.note_level_3(head.first());
+        if (head.format, head.kind, head.before.attributes_hash)
+            == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment, 0)
+        {
+            self.session.note_first_attributes(head.first());
         }
         // A write also succeeds in a directory whose mount has gone or come back, so the previous object has to be still there. If it is
         // not, the next session finds out what is missing.
@@ -263,29 +263,31 @@ impl<'a, S: Source> Copying<'a, S> {
             Some(previous) => !self.ends_at(previous, head.before).await,
             None => false,
         };
-        Ok(is_detached.then_some(Ended::Outdated))
+        Ok(is_detached.then_some(ArchiverSessionEnd::Outdated))
     }
 
-    fn report(&self, head: &Head) {
+    fn report(&self, head: &ArchiveObjectHead) {
         let report = self.session.report;
         let first = head.first();
         let last = head.after.index;
-        if head.kind == Kind::Gap && first <= self.covered {
-            report(Event::WithoutAttributes(first, last.min(self.covered)));
+        if head.kind == ArchiveObjectKind::Gap && first <= self.covered {
+            report(ArchiverEvent::WithoutAttributes(first, last.min(self.covered)));
         }
         report(match head.kind {
-            Kind::Gap if self.covered < last => Event::Missed(first.max(self.covered + 1), last),
-            _ => Event::Archived(self.end()),
+            ArchiveObjectKind::Gap if self.covered < last => {
+                ArchiverEvent::Missed(first.max(self.covered + 1), last)
+            }
+            _ => ArchiverEvent::Archived(self.end()),
         });
     }
 
-    /// Whether the object with this name ends at `end`. If the store fails or is slow, the answer is yes.
-    async fn ends_at(&self, name: LogName, end: ArchivePosition) -> bool {
+    /// Whether the object with this name ends at `end`. Returns true if the store fails or is slow.
+    async fn ends_at(&self, name: LogObjectName, end: ArchivePosition) -> bool {
         let head = self
             .session
             .store
-            .read_head(self.session.cluster, Listed::whole(name, 0));
-        match timeout(LOOK_BACK_MAX, head).await {
+            .read_head(self.session.cluster, ListedLogObject::whole(name, 0));
+        match timeout(PREVIOUS_CHECK_TIMEOUT, head).await {
             Ok(Ok(head)) => head.after == end,
             Ok(Err(error)) => error.is_temporary() || error.is_unavailable(),
             Err(_) => true,

@@ -4,32 +4,32 @@ use std::{fmt::Debug, pin::Pin};
 
 use bytes::Bytes;
 
-use crate::error::Error;
+use crate::error::ArchiveError;
 
 /// A request to an object store or a cluster that is in progress. It is boxed, so that traits which return it can be used as `dyn`.
-pub type ArchiveFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+pub type ArchiveFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ArchiveError>> + Send + 'a>>;
 
 /// The result of an attempt to create an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Created {
+pub enum CreateObjectOutcome {
     /// It was created.
-    Now,
+    Created,
     /// There was an object of that name, which is unchanged. It may be the same object, if a response was lost.
-    Before,
+    AlreadyExists,
 }
 
 /// The result of an attempt to replace an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replaced {
+pub enum ReplaceObjectOutcome {
     /// It has the new content.
-    Now,
+    Replaced,
     /// It has changed meanwhile, and was left alone.
     Conflict,
 }
 
 /// An object store, or a prefix in it. Names consist of parts with `/` between them, and are relative to that prefix. Errors say what failed,
 /// where, and what to do next.
-pub trait Objects: Debug + Send + Sync {
+pub trait ObjectStoreBackend: Debug + Send + Sync {
     /// The URL, for messages.
     fn url(&self) -> &str;
 
@@ -38,12 +38,17 @@ pub trait Objects: Debug + Send + Sync {
         None
     }
 
-    /// Creates an object, unless it exists. It is either complete or absent, and durable after the answer.
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created>;
+    /// Creates an object, unless it exists. It is either complete or absent, and durable after the response.
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, CreateObjectOutcome>;
 
     /// Replaces an object if it still has the content `old`, so that no archiver brings back what another has erased. Readers get either
     /// content as a whole.
-    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced>;
+    fn replace<'a>(
+        &'a self,
+        name: &'a str,
+        old: Bytes,
+        new: Bytes,
+    ) -> ArchiveFuture<'a, ReplaceObjectOutcome>;
 
     /// Removes what interrupted writes have left under a prefix. In a bucket they leave nothing.
     fn remove_incomplete<'a>(&'a self, _directory: &'a str) -> ArchiveFuture<'a, ()> {

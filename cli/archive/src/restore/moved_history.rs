@@ -1,7 +1,7 @@
 //! Restores a member whose history has moved to its replicator, which gets all operations as chunks.
 //!
-//! The node gets a snapshot instead of their entries. For an executor without state, that snapshot is made at the target, and stubs keep
-//! their hashes. A state machine has only the snapshots of the archive, so its node also gets the entries after the newest.
+//! The node gets a snapshot instead of their entries. For an executor without state, that snapshot is made at the target, and tombstones
+//! keep their hashes. A state machine has only the snapshots of the archive, so its node also gets the entries after the newest.
 //!
 //! The node's record of the moved history is written before any chunk, and its identity last. So a directory with that record and without
 //! an identity shows that a restore was interrupted, and no node starts before its replicator has everything.
@@ -11,21 +11,24 @@ use raftlog_core::HistoryStart;
 use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::Member};
 use raftlog_storage::Disk;
 
-use super::{Buffered, Directory, Entries, LARGEST_VOLUME, Restore, Restored, sealing::Sealing};
-use crate::{error::Error, segment::Segment};
+use super::{
+    ArchiveRestore, BufferedDisk, LARGEST_VOLUME, LogRebuilder, NodeDirectoryWriter, RestoredNodeIdentity,
+    sealing::RestoredChunkWriter,
+};
+use crate::{error::ArchiveError, segment::ArchiveSegment};
 
-impl Restore<'_> {
-    /// Whether [`Restore::write_moved`] applies. The node of a state machine can give up no operation without a snapshot after it.
+impl ArchiveRestore<'_> {
+    /// Whether [`ArchiveRestore::write_moved`] applies. The node of a state machine can discard no operation without a snapshot after it.
     pub fn can_move_history(&self) -> bool {
         self.retains_all
             && self.level >= Some(FeatureLevel::CHUNKS)
             && (!self.is_replayed() || self.has_snapshot_within_log())
     }
 
-    /// Like [`Restore::write`], but the history goes into the empty data directory of the node's replicator.
+    /// Like [`ArchiveRestore::write`], but the history goes into the empty data directory of the node's replicator.
     ///
     /// # Panics
-    /// Unless [`Restore::can_move_history`].
+    /// Unless [`ArchiveRestore::can_move_history`].
     pub async fn write_moved(
         &self,
         disk: &mut dyn Disk,
@@ -33,18 +36,18 @@ impl Restore<'_> {
         node: Member,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<Restored, Error> {
+    ) -> Result<RestoredNodeIdentity, ArchiveError> {
         assert!(self.can_move_history(), "the cluster keeps its history in chunks");
         self.check_erasures()?;
-        let beginning = self.beginning(LARGEST_VOLUME, random).await?;
+        let beginning = self.log_start(LARGEST_VOLUME, random).await?;
         let start = HistoryStart {
             entry: beginning.entry.index,
             position: beginning.operation,
         };
-        let mut disk = Buffered::new(disk);
-        let mut directory = Directory::create(&mut disk, MemberId::random(random))?;
-        directory.record_moved(start)?;
-        let mut sealing = Sealing::new(replicator, MemberId::random(random), start.position);
+        let mut disk = BufferedDisk::new(disk);
+        let mut directory = NodeDirectoryWriter::create(&mut disk, MemberId::random(random))?;
+        directory.record_moved_history(start)?;
+        let mut sealing = RestoredChunkWriter::new(replicator, MemberId::random(random), start.position);
         let snapshot = self
             .within_log()
             .map_or(self.target, |newest| newest.metadata.position);
@@ -52,7 +55,7 @@ impl Restore<'_> {
             self.is_replayed() || self.erased.is_some() || self.without_attributes().is_some();
         let mut entries = if needs_entries {
             let mut entries = self.entries_after(beginning);
-            let mut take = |segment: Segment| {
+            let mut take = |segment: ArchiveSegment| {
                 entries.add(&segment.operations)?;
                 seen(segment.head.object_bytes());
                 sealing.add_entries(&entries.take(), &segment)
@@ -68,7 +71,7 @@ impl Restore<'_> {
             self.copy_newest_state(&mut directory, entries.last(), state, seen)
                 .await?
                 .finish()?;
-            let mut take = |segment: Segment| {
+            let mut take = |segment: ArchiveSegment| {
                 entries.add(&segment.operations)?;
                 seen(segment.head.object_bytes());
                 let new = entries.take();
@@ -95,10 +98,10 @@ impl Restore<'_> {
     /// Seals the operations up to the target with their archived hashes. Returns an empty log that continues there.
     async fn seal_unchanged(
         &self,
-        sealing: &mut Sealing<'_>,
+        sealing: &mut RestoredChunkWriter<'_>,
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<Entries, Error> {
+    ) -> Result<LogRebuilder, ArchiveError> {
         let after = sealing.last().index;
         let mut end = self.executed_through(self.target.index, random).await?;
         // As the first entry would, this keeps new members from executing the history that they copy.
@@ -106,7 +109,7 @@ impl Restore<'_> {
         end.state
             .sessions
             .append(&stamp, end.entry.index, end.operation.index);
-        let mut take = |segment: Segment| {
+        let mut take = |segment: ArchiveSegment| {
             end.state.outputs += segment
                 .operations
                 .iter()

@@ -1,4 +1,4 @@
-//! The answer of a server that has not done what it was asked for.
+//! The error response of a store or of a credential service.
 
 use std::fmt;
 
@@ -9,9 +9,9 @@ use serde_json::Value;
 /// Maximum length of a text from a server in a message. AWS needs about 400 characters to say who may not use which key.
 pub(super) const TEXT_LENGTH_MAX: usize = 500;
 
-/// What a server says, in single lines.
+/// A server's error response. Each text is a single line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct CloudRejection {
     pub(super) status: StatusCode,
     /// The name of the error; empty if it has none.
     pub(super) code: String,
@@ -21,7 +21,7 @@ pub(super) struct Refusal {
     pub(super) region: Option<String>,
 }
 
-impl Refusal {
+impl CloudRejection {
     /// Reads the XML of stores and of STS, and the JSON of OAuth and of SSO. `body` must not contain secrets.
     pub(super) fn new(status: StatusCode, headers: &HeaderMap, body: &str) -> Self {
         let json: Value = serde_json::from_str(body).unwrap_or_default();
@@ -82,7 +82,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CloudRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.status)?;
         if !self.code.is_empty() {
@@ -121,8 +121,8 @@ fn element(document: &str, name: &str) -> Option<String> {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::cloud) fn refusal(status: u16, body: &str) -> Refusal {
-        Refusal::new(StatusCode::from_u16(status).unwrap(), &HeaderMap::new(), body)
+    pub(in crate::cloud) fn rejection(status: u16, body: &str) -> CloudRejection {
+        CloudRejection::new(StatusCode::from_u16(status).unwrap(), &HeaderMap::new(), body)
     }
 
     #[test]
@@ -143,10 +143,13 @@ pub(super) mod tests {
             (r#"{"error": {"message": "why"}}"#, ": why"),
             ("<Error><Code>", ""),
         ] {
-            assert_eq!(refusal(403, body).to_string(), format!("403 Forbidden{expected}"));
+            assert_eq!(
+                rejection(403, body).to_string(),
+                format!("403 Forbidden{expected}")
+            );
         }
         assert!(
-            refusal(500, &format!("<Code>{}</Code>", "x".repeat(9999)))
+            rejection(500, &format!("<Code>{}</Code>", "x".repeat(9999)))
                 .to_string()
                 .len()
                 < 600
@@ -166,7 +169,7 @@ pub(super) mod tests {
             (503, "SlowDown", true),
             (507, "", false),
         ] {
-            let found = refusal(status, &format!("<Code>{code}</Code>"));
+            let found = rejection(status, &format!("<Code>{code}</Code>"));
             assert_eq!(found.is_transient(), is_transient, "{found}");
         }
     }

@@ -9,45 +9,45 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use futures::TryStreamExt as _;
 
 use crate::{
-    ahead,
-    contents::{Contents, Listed},
-    error::{Error, unless_temporary},
-    names::{self, LogName, SnapshotName},
-    object::{ArchivePosition, Format, Head, Kind},
-    snapshot::{self, Manifest, PART_BYTES},
-    store::Store,
+    contents::{ArchiveContents, ListedLogObject},
+    error::{ArchiveError, unless_temporary},
+    names::{self, LogObjectName, SnapshotName},
+    object::{ArchiveObjectFormat, ArchiveObjectHead, ArchiveObjectKind, ArchivePosition},
+    read_ahead,
+    snapshot::{self, ArchivedSnapshotManifest, PART_BYTES},
+    store::ArchiveStore,
 };
 
-pub(crate) use chains::Chain;
+pub(crate) use chains::ArchivedChain;
 
-/// An archive that seems incomplete is listed at most this often: objects may be created or deleted during a survey.
+/// An archive that seems incomplete is listed at most this often: objects may be created or deleted during a scan.
 const LISTINGS_MAX: usize = 4;
 
-/// The objects of a cluster.
+/// The result of a scan of a cluster's objects.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct ArchiveScan {
     /// The names, without those of corrupt snapshots.
-    pub(crate) contents: Contents,
+    pub(crate) contents: ArchiveContents,
     /// The intact heads of the log, in order.
-    pub(crate) heads: Vec<Head>,
+    pub(crate) heads: Vec<ArchiveObjectHead>,
     /// The snapshots that have a manifest and all parts.
-    pub(crate) snapshots: BTreeMap<SnapshotName, (Head, Manifest)>,
-    /// The flaws of the log in order, and then those of snapshots.
-    pub(crate) flaws: Vec<Flaw>,
+    pub(crate) snapshots: BTreeMap<SnapshotName, (ArchiveObjectHead, ArchivedSnapshotManifest)>,
+    /// The defects of the log in order, and then those of snapshots.
+    pub(crate) defects: Vec<ArchiveDefect>,
 }
 
 /// An object that is missing, corrupt, unavailable, or of a newer format.
 #[derive(Debug)]
-pub(crate) struct Flaw {
-    /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the flaw.
+pub(crate) struct ArchiveDefect {
+    /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the defect.
     pub(crate) operations: RangeInclusive<u64>,
     /// It belongs to the log, and not to a snapshot.
     pub(crate) is_in_log: bool,
     /// Its message has the name of the object.
-    pub(crate) error: Error,
+    pub(crate) error: ArchiveError,
 }
 
-impl Flaw {
+impl ArchiveDefect {
     /// The error with its remedy.
     pub(crate) fn describe(&self) -> String {
         let remedy = if self.is_in_log {
@@ -55,33 +55,38 @@ impl Flaw {
         } else {
             snapshot::REMEDY
         };
-        self.error.clone().advising(remedy).to_string()
+        self.error.clone().with_advice(remedy).to_string()
     }
 }
 
 /// Operations of the log whose objects are missing, before an object that exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Hole {
+pub(crate) struct ArchiveHole {
     /// The position before its first operation.
     pub(crate) before: ArchivePosition,
     /// Its last operation.
     pub(crate) last: u64,
-    /// When the operations after it were received, if that is known. Its own were received by then.
+    /// When the operations after the hole were received, if that is known. The missing operations were received by then.
     pub(crate) received: Option<i64>,
 }
 
-impl Survey {
+impl ArchiveScan {
     /// Sends a request for each object of the log and for each manifest. Fails only if the store does.
-    pub(crate) async fn of(store: &Store, cluster: u64) -> Result<Self, Error> {
-        Self::default().since(store, cluster, 0).await
+    pub(crate) async fn of(store: &ArchiveStore, cluster: u64) -> Result<Self, ArchiveError> {
+        Self::default().rescan_from(store, cluster, 0).await
     }
 
-    /// A new survey of the objects from the object `first` of the log on. The heads that this survey has are not read again.
-    pub(crate) async fn since(&self, store: &Store, cluster: u64, first: u64) -> Result<Self, Error> {
+    /// A new scan of the objects from the object `first` of the log on. The heads that this scan has are not read again.
+    pub(crate) async fn rescan_from(
+        &self,
+        store: &ArchiveStore,
+        cluster: u64,
+        first: u64,
+    ) -> Result<Self, ArchiveError> {
         let mut names = store.names_from(cluster, first).await?;
-        let mut survey = self.again(store, cluster, &names).await?;
+        let mut survey = self.rescan(store, cluster, &names).await?;
         for _ in 1..LISTINGS_MAX {
-            if survey.flaws.is_empty() && survey.is_end_restorable() {
+            if survey.defects.is_empty() && survey.is_end_restorable() {
                 break;
             }
             let now = store.names_from(cluster, first).await?;
@@ -89,13 +94,18 @@ impl Survey {
                 break;
             }
             names = now;
-            survey = survey.again(store, cluster, &names).await?;
+            survey = survey.rescan(store, cluster, &names).await?;
         }
         Ok(survey)
     }
 
-    /// Surveys these objects, without reading known heads again.
-    async fn again(&self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
+    /// Scans these objects, without reading known heads again.
+    async fn rescan(
+        &self,
+        store: &ArchiveStore,
+        cluster: u64,
+        names: &[(String, u64)],
+    ) -> Result<Self, ArchiveError> {
         let mut survey = Self {
             contents: store.contents_of(cluster, names).await?,
             ..Self::default()
@@ -106,10 +116,14 @@ impl Survey {
         Ok(survey)
     }
 
-    async fn read_log(&mut self, store: &Store, known: &[Head]) -> Result<(), Error> {
-        let Contents { cluster, ref log, .. } = self.contents;
+    async fn read_log(
+        &mut self,
+        store: &ArchiveStore,
+        known: &[ArchiveObjectHead],
+    ) -> Result<(), ArchiveError> {
+        let ArchiveContents { cluster, ref log, .. } = self.contents;
         let reads = log.iter().map(|&listed| {
-            let at = known.binary_search_by_key(&listed.first, Head::first);
+            let at = known.binary_search_by_key(&listed.first, ArchiveObjectHead::first);
             let known = at.ok().and_then(|at| known.get(at)).copied();
             let store = store.clone();
             let known = known.filter(|head| {
@@ -124,25 +138,25 @@ impl Survey {
                 Ok((listed, unless_temporary(head)?))
             }
         });
-        let mut heads = ahead::read(ahead::HEADS, reads);
+        let mut heads = read_ahead::read(read_ahead::CONCURRENT_HEADS, reads);
         let mut ends = log.iter().skip(1).map(|next| next.first.saturating_sub(1));
         let mut last: Option<ArchivePosition> = None;
-        let mut flaw = |operations, error| {
-            self.flaws.push(Flaw {
+        let mut defect = |operations, error| {
+            self.defects.push(ArchiveDefect {
                 operations,
                 is_in_log: true,
                 error,
             });
         };
-        while let Some((Listed { name, first, .. }, mut read)) = heads.try_next().await? {
+        while let Some((ListedLogObject { name, first, .. }, mut read)) = heads.try_next().await? {
             let end = ends.next().unwrap_or(u64::MAX);
             if let Some(last) = last.take() {
                 if last.index + 1 < first {
-                    let missing = LogName {
+                    let missing = LogObjectName {
                         first: last.index + 1,
                         ..name
                     };
-                    flaw(last.index + 1..=first - 1, store.missing(cluster, missing));
+                    defect(last.index + 1..=first - 1, store.missing(cluster, missing));
                 } else if let Ok(head) = read
                     && !head.before.agrees_with(last)
                 {
@@ -154,13 +168,17 @@ impl Survey {
                     last = Some(head.after);
                     self.heads.push(head);
                 }
-                Err(error) => flaw(first..=end, error),
+                Err(error) => defect(first..=end, error),
             }
         }
         Ok(())
     }
 
-    async fn read_snapshots(&mut self, store: &Store, names: &[(String, u64)]) -> Result<(), Error> {
+    async fn read_snapshots(
+        &mut self,
+        store: &ArchiveStore,
+        names: &[(String, u64)],
+    ) -> Result<(), ArchiveError> {
         let cluster = self.contents.cluster;
         let lengths: BTreeMap<&str, u64> = names
             .iter()
@@ -181,7 +199,7 @@ impl Survey {
                     Ok((name, unless_temporary(reading.await)?))
                 }
             });
-        let mut manifests = ahead::read(ahead::HEADS, reads);
+        let mut manifests = read_ahead::read(read_ahead::CONCURRENT_HEADS, reads);
         while let Some((name, read)) = manifests.try_next().await? {
             let checked = read.and_then(|(head, manifest)| {
                 check_parts(store, cluster, name, &manifest, &lengths).map(|()| (head, manifest))
@@ -191,7 +209,7 @@ impl Survey {
                     self.contents.snapshots.push(name);
                     self.snapshots.insert(name, found);
                 }
-                Err(error) => self.flaws.push(Flaw {
+                Err(error) => self.defects.push(ArchiveDefect {
                     operations: name.index..=name.index,
                     is_in_log: false,
                     error,
@@ -201,36 +219,36 @@ impl Survey {
         Ok(())
     }
 
-    /// Adds a flaw if a snapshot shows that the log was longer than it is now.
-    fn check_end(&mut self, store: &Store) {
+    /// Adds a defect if a snapshot shows that the log was longer than it is now.
+    fn check_end(&mut self, store: &ArchiveStore) {
         let end = self.end();
         let mut snapshots = self.snapshots.iter();
         let was_longer = snapshots.any(|(name, (_, manifest))| manifest.is_in_log && name.index > end);
-        if was_longer && self.flaw_of(u64::MAX).is_none() {
+        if was_longer && self.defect_of(u64::MAX).is_none() {
             let format = match self.attributes_from() {
-                Some(from) if from <= end + 1 => Format::Attributes,
-                _ => Format::Plain,
+                Some(from) if from <= end + 1 => ArchiveObjectFormat::Attributes,
+                _ => ArchiveObjectFormat::Plain,
             };
-            let name = LogName {
+            let name = LogObjectName {
                 format,
                 first: end + 1,
             };
-            let flaw = Flaw {
+            let defect = ArchiveDefect {
                 operations: end + 1..=u64::MAX,
                 is_in_log: true,
                 error: store.missing(self.contents.cluster, name),
             };
-            let at = self.flaws.partition_point(|flaw| flaw.is_in_log);
-            self.flaws.insert(at, flaw);
+            let at = self.defects.partition_point(|defect| defect.is_in_log);
+            self.defects.insert(at, defect);
         }
     }
 
     /// The objects of the log, with the lengths that they would have without compression.
-    pub(crate) fn uncompressed_log(&self) -> Vec<Listed> {
-        let uncompressed = |listed: &Listed| Listed {
+    pub(crate) fn uncompressed_log(&self) -> Vec<ListedLogObject> {
+        let uncompressed = |listed: &ListedLogObject| ListedLogObject {
             bytes: self
                 .head_of(listed.first)
-                .map_or(listed.bytes, Head::uncompressed_bytes),
+                .map_or(listed.bytes, ArchiveObjectHead::uncompressed_bytes),
             ..*listed
         };
         self.contents.log.iter().map(uncompressed).collect()
@@ -247,12 +265,13 @@ impl Survey {
             .snapshots
             .values()
             .map(|(_, manifest)| manifest.attributes_from);
-        let is_first = |head: &&Head| {
-            (head.format, head.kind, head.before.attributes_hash) == (Format::Attributes, Kind::Segment, 0)
+        let is_first = |head: &&ArchiveObjectHead| {
+            (head.format, head.kind, head.before.attributes_hash)
+                == (ArchiveObjectFormat::Attributes, ArchiveObjectKind::Segment, 0)
         };
         stated
             .find(|from| *from > 0)
-            .or_else(|| self.heads.iter().find(is_first).map(Head::first))
+            .or_else(|| self.heads.iter().find(is_first).map(ArchiveObjectHead::first))
     }
 
     /// The operations from this index on that are in plain segments, in order.
@@ -260,7 +279,8 @@ impl Survey {
         let heads = self.heads.iter();
         heads
             .filter(move |head| {
-                (head.format, head.kind) == (Format::Plain, Kind::Segment) && head.after.index >= first
+                (head.format, head.kind) == (ArchiveObjectFormat::Plain, ArchiveObjectKind::Segment)
+                    && head.after.index >= first
             })
             .map(move |head| head.first().max(first)..=head.after.index)
     }
@@ -269,23 +289,26 @@ impl Survey {
     pub(crate) fn is_end_restorable(&self) -> bool {
         self.chains().last().is_some_and(|chain| {
             chain.restorable(&self.contents.snapshots).is_some()
-                && self.flaws.iter().all(|flaw| *flaw.operations.end() <= chain.last)
+                && self
+                    .defects
+                    .iter()
+                    .all(|defect| *defect.operations.end() <= chain.last)
         })
     }
 
     /// Whether no object of the log can have this operation or a later one.
     pub(crate) fn ends_before(&self, index: u64) -> bool {
         let last = self.contents.log.last().map(|listed| listed.first);
-        last == self.heads.last().map(Head::first) && self.end() < index
+        last == self.heads.last().map(ArchiveObjectHead::first) && self.end() < index
     }
 
     /// The holes, in order. Operations that are missing before the first object count only from the newest snapshot on, because retention
     /// deletes the earlier ones.
-    pub(crate) fn holes(&self) -> Vec<Hole> {
+    pub(crate) fn holes(&self) -> Vec<ArchiveHole> {
         let log = &self.contents.log;
         let hole = |before: ArchivePosition, at: usize| {
             let next = log.get(at).filter(|next| next.first > before.index + 1)?;
-            Some(Hole {
+            Some(ArchiveHole {
                 before,
                 last: next.first - 1,
                 received: self.head_of(next.first).map(|head| head.times.earliest),
@@ -303,19 +326,23 @@ impl Survey {
     }
 
     /// The intact head of the object that has this operation.
-    pub(crate) fn head_of(&self, index: u64) -> Option<&Head> {
+    pub(crate) fn head_of(&self, index: u64) -> Option<&ArchiveObjectHead> {
         let at = self.heads.partition_point(|head| head.after.index < index);
         self.heads.get(at).filter(|head| head.first() <= index)
     }
 
-    /// The flaw of the log that may have had this operation.
-    pub(crate) fn flaw_of(&self, index: u64) -> Option<&Flaw> {
-        let mut flaws = self.flaws.iter();
-        flaws.find(|flaw| flaw.is_in_log && flaw.operations.contains(&index))
+    /// The defect of the log that may have had this operation.
+    pub(crate) fn defect_of(&self, index: u64) -> Option<&ArchiveDefect> {
+        let mut flaws = self.defects.iter();
+        flaws.find(|defect| defect.is_in_log && defect.operations.contains(&index))
     }
 }
 
-async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, Error> {
+async fn read_head(
+    store: &ArchiveStore,
+    cluster: u64,
+    listed: ListedLogObject,
+) -> Result<ArchiveObjectHead, ArchiveError> {
     let head = store.read_head(cluster, listed).await?;
     if head.object_bytes() != listed.bytes {
         let why = format!("it has {} bytes instead of {}", listed.bytes, head.object_bytes());
@@ -326,12 +353,12 @@ async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, 
 
 /// Checks that all parts of a snapshot are listed with their lengths.
 fn check_parts(
-    store: &Store,
+    store: &ArchiveStore,
     cluster: u64,
     name: SnapshotName,
-    manifest: &Manifest,
+    manifest: &ArchivedSnapshotManifest,
     lengths: &BTreeMap<&str, u64>,
-) -> Result<(), Error> {
+) -> Result<(), ArchiveError> {
     for offset in (0..manifest.bytes).step_by(PART_BYTES) {
         let part = names::data(cluster, name, offset);
         let expected = (manifest.bytes - offset).min(PART_BYTES as u64);

@@ -2,26 +2,26 @@
 
 use std::ops::RangeInclusive;
 
-use super::Survey;
+use super::ArchiveScan;
 use crate::{
     names::SnapshotName,
-    object::{Head, Kind, Times},
+    object::{ArchiveObjectHead, ArchiveObjectKind, ReceivedTimeRange},
 };
 
 /// Operations without gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Chain {
+pub(crate) struct ArchivedChain {
     /// The first archived operation.
     pub(crate) first: u64,
     /// The last archived operation. A chain that consists of a snapshot only ends before its first operation.
     pub(crate) last: u64,
     /// The earliest time of its first object, and the latest of its last.
-    pub(crate) times: Times,
+    pub(crate) times: ReceivedTimeRange,
 }
 
-impl Chain {
+impl ArchivedChain {
     /// The chain without operations at the end of a gap, or at a snapshot.
-    fn after(head: &Head) -> Self {
+    fn after(head: &ArchiveObjectHead) -> Self {
         Self {
             first: head.after.index + 1,
             last: head.after.index,
@@ -54,11 +54,11 @@ impl Chain {
 }
 
 /// The chains of these heads of the log. A gap ends a chain, and so does an object that is not among them.
-fn chains(heads: &[Head]) -> Vec<Chain> {
-    let mut chains: Vec<Chain> = Vec::new();
+fn chains(heads: &[ArchiveObjectHead]) -> Vec<ArchivedChain> {
+    let mut chains: Vec<ArchivedChain> = Vec::new();
     for head in heads {
         match chains.last_mut() {
-            _ if head.kind == Kind::Gap => chains.push(Chain::after(head)),
+            _ if head.kind == ArchiveObjectKind::Gap => chains.push(ArchivedChain::after(head)),
             Some(open) if open.last == head.before.index => {
                 if open.last < open.first {
                     open.times = head.times;
@@ -66,7 +66,7 @@ fn chains(heads: &[Head]) -> Vec<Chain> {
                 open.last = head.after.index;
                 open.times.latest = head.times.latest;
             }
-            _ => chains.push(Chain {
+            _ => chains.push(ArchivedChain {
                 first: head.first(),
                 last: head.after.index,
                 times: head.times,
@@ -76,10 +76,10 @@ fn chains(heads: &[Head]) -> Vec<Chain> {
     chains
 }
 
-impl Survey {
+impl ArchiveScan {
     /// The chains of the archive. A snapshot between or after the chains of the log is a chain of its own. A snapshot before the log is
     /// not, because retention deletes such snapshots next.
-    pub(crate) fn chains(&self) -> Vec<Chain> {
+    pub(crate) fn chains(&self) -> Vec<ArchivedChain> {
         let mut chains = chains(&self.heads);
         let start = self.contents.log.first().map_or(0, |listed| listed.first);
         for (name, (head, _manifest)) in &self.snapshots {
@@ -89,7 +89,7 @@ impl Survey {
                     .get(at)
                     .is_none_or(|chain| chain.first > head.after.index + 1)
             {
-                chains.insert(at, Chain::after(head));
+                chains.insert(at, ArchivedChain::after(head));
             }
         }
         chains
@@ -105,17 +105,17 @@ mod tests {
     fn gaps_and_missing_objects_separate_chains() {
         let head = |kind, first: u64, last| {
             let position = ArchivePosition::at;
-            Head::new(
+            ArchiveObjectHead::new(
                 kind,
                 1,
                 position(first - 1),
                 position(last),
-                Times::default(),
+                ReceivedTimeRange::default(),
                 &[],
             )
         };
-        let segment = |first, last| head(Kind::Segment, first, last);
-        let gap = |first, last| head(Kind::Gap, first, last);
+        let segment = |first, last| head(ArchiveObjectKind::Segment, first, last);
+        let gap = |first, last| head(ArchiveObjectKind::Gap, first, last);
         for (name, heads, expected) in [
             ("empty", &[][..], &[][..]),
             ("whole", &[segment(1, 4), segment(5, 9)], &[(1, 9)]),
@@ -157,10 +157,10 @@ mod tests {
             (9, 12, Some(8)),
             (10, 12, None),
         ] {
-            let chain = Chain {
+            let chain = ArchivedChain {
                 first,
                 last,
-                times: Times::default(),
+                times: ReceivedTimeRange::default(),
             };
             assert_eq!(chain.restorable_from(&snapshots), from, "{first} to {last}");
         }
