@@ -1,4 +1,4 @@
-//! Clients in closed loops: each client writes its next operation once the previous operation is answered.
+//! Clients in closed loops: each client writes its next operation once it has the response to the previous one.
 
 use std::{
     sync::Arc,
@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::{
-    connection::Connection,
-    recorder::{Outcome, Recorder, join},
-    span::Span,
+    connection::LoadConnection,
+    recorder::{LoadOutcome, LoadRecorder, join},
+    span::LoadTimeSpan,
 };
 
 /// Pause of a client after a failure, so that immediate failures do not cause a busy loop.
@@ -22,17 +22,17 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// # Panics
 /// If there are no connections.
 pub async fn run(
-    connections: &[Arc<dyn Connection>],
+    connections: &[Arc<dyn LoadConnection>],
     clients: usize,
     operation: &Bytes,
-    span: Span,
+    span: LoadTimeSpan,
     tick: impl FnMut(Duration),
-) -> Outcome {
+) -> LoadOutcome {
     assert!(
         !connections.is_empty(),
         "clients need a connection to write through"
     );
-    let recorder = Arc::new(Recorder::new(span));
+    let recorder = Arc::new(LoadRecorder::new(span));
     let mut tasks = JoinSet::new();
     for connection in connections.iter().cycle().take(clients) {
         tasks.spawn(one_by_one(
@@ -47,13 +47,13 @@ pub async fn run(
         .into_outcome()
 }
 
-async fn one_by_one(connection: Arc<dyn Connection>, operation: Bytes, recorder: Arc<Recorder>) {
+async fn one_by_one(connection: Arc<dyn LoadConnection>, operation: Bytes, recorder: Arc<LoadRecorder>) {
     while !recorder.is_over() {
         let sent = Instant::now();
         match connection.write(operation.clone()).await {
-            Ok(()) => recorder.answered(sent),
+            Ok(()) => recorder.record_success(sent),
             Err(error) => {
-                recorder.failed(error);
+                recorder.record_failure(error);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -68,25 +68,25 @@ mod tests {
     use tonic::Status;
 
     use super::*;
-    use crate::WriteError;
+    use crate::LoadWriteError;
 
     /// Counts the clients that write at the same time.
     #[derive(Default)]
-    struct Server {
+    struct MockLoadConnection {
         now: AtomicUsize,
         most: AtomicUsize,
         fails: bool,
     }
 
-    impl Connection for Server {
-        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+    impl LoadConnection for MockLoadConnection {
+        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
             async move {
                 let now = self.now.fetch_add(1, Ordering::SeqCst) + 1;
                 self.most.fetch_max(now, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 self.now.fetch_sub(1, Ordering::SeqCst);
                 if self.fails {
-                    Err(WriteError::Call(Status::resource_exhausted("full")))
+                    Err(LoadWriteError::Call(Status::resource_exhausted("full")))
                 } else {
                     Ok(())
                 }
@@ -95,35 +95,38 @@ mod tests {
         }
     }
 
-    async fn run_against(servers: &[Arc<Server>], clients: usize) -> Outcome {
-        let connections: Vec<Arc<dyn Connection>> = servers
+    async fn run_against(servers: &[Arc<MockLoadConnection>], clients: usize) -> LoadOutcome {
+        let connections: Vec<Arc<dyn LoadConnection>> = servers
             .iter()
-            .map(|server| Arc::clone(server) as Arc<dyn Connection>)
+            .map(|server| Arc::clone(server) as Arc<dyn LoadConnection>)
             .collect();
-        let span = Span::from_now(Duration::from_millis(20), Duration::from_millis(200));
+        let span = LoadTimeSpan::from_now(Duration::from_millis(20), Duration::from_millis(200));
         run(&connections, clients, &Bytes::from_static(b"x"), span, |_| {}).await
     }
 
     #[tokio::test]
     async fn clients_share_connections_evenly_with_one_operation_each() {
-        let servers = [Arc::new(Server::default()), Arc::new(Server::default())];
+        let servers = [
+            Arc::new(MockLoadConnection::default()),
+            Arc::new(MockLoadConnection::default()),
+        ];
         let outcome = run_against(&servers, 5).await;
         let most = servers
             .each_ref()
             .map(|server| server.most.load(Ordering::SeqCst));
         assert_eq!(most, [3, 2]);
-        assert!(outcome.answered > 0 && outcome.answered == outcome.latencies.count());
+        assert!(outcome.acknowledged > 0 && outcome.acknowledged == outcome.latencies.count());
         assert!(outcome.latencies.summary().p50 >= 5000.0, "microseconds");
     }
 
     #[tokio::test]
     async fn failures_are_counted_and_retried_after_a_pause() {
-        let server = Arc::new(Server {
+        let server = Arc::new(MockLoadConnection {
             fails: true,
-            ..Server::default()
+            ..MockLoadConnection::default()
         });
         let outcome = run_against(&[server], 1).await;
-        assert_eq!(outcome.answered, 0);
+        assert_eq!(outcome.acknowledged, 0);
         assert_eq!(
             outcome.first_error.unwrap().to_string(),
             "ResourceExhausted: full"

@@ -7,11 +7,11 @@ use tonic::Status;
 
 /// Why an operation was not acknowledged.
 #[derive(Debug, thiserror::Error)]
-pub enum WriteError {
-    /// The SDK gave up a submission.
+pub enum LoadWriteError {
+    /// A submission through the SDK failed.
     #[error(transparent)]
     Client(raftlog_client::Error),
-    /// The SDK gave up an append.
+    /// An append through the SDK failed.
     #[error(transparent)]
     Append(raftlog_client::AppendError),
     /// A bare gRPC call failed.
@@ -20,27 +20,27 @@ pub enum WriteError {
 }
 
 /// A connection to a cluster. Several clients may write through it at the same time.
-pub trait Connection: Send + Sync + 'static {
+pub trait LoadConnection: Send + Sync + 'static {
     /// Writes an operation and waits until the cluster has acknowledged it.
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>>;
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>>;
 }
 
-impl Connection for Session {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+impl LoadConnection for Session {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         async move {
             let committed = self.submit(operation).await;
-            committed.map(drop).map_err(WriteError::Client)
+            committed.map(drop).map_err(LoadWriteError::Client)
         }
         .boxed()
     }
 }
 
 /// Concurrent writes share messages.
-impl Connection for Client {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+impl LoadConnection for Client {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         let committed = self.submit(Submission::new(operation));
         committed
-            .map(|committed| committed.map(drop).map_err(WriteError::Client))
+            .map(|committed| committed.map(drop).map_err(LoadWriteError::Client))
             .boxed()
     }
 }

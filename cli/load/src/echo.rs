@@ -1,4 +1,4 @@
-//! A server that only answers, to measure the cost of a gRPC call itself.
+//! A server that only responds, to measure the cost of a gRPC call itself.
 
 use std::{future::Future, io, pin::Pin};
 
@@ -19,9 +19,9 @@ use tonic::{Request, Response, Status, Streaming};
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
-/// Answers every `SubmitClientRequest` at once, until `stop` completes.
+/// Responds to every `SubmitClientRequest` at once, until `stop` completes.
 pub(crate) async fn serve(listener: TcpListener, stop: impl Future<Output = ()>) -> io::Result<()> {
-    let service = OperationsServer::new(Answerer).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let service = OperationsServer::new(EchoService).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let server = raftlog_proto::http2::server()
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -32,11 +32,11 @@ pub(crate) async fn serve(listener: TcpListener, stop: impl Future<Output = ()>)
     ended.map_err(io::Error::other)
 }
 
-/// Answers every operation at once, with the response of a node.
-struct Answerer;
+/// Acknowledges every operation at once, with the response of a node.
+struct EchoService;
 
 #[tonic::async_trait]
-impl Operations for Answerer {
+impl Operations for EchoService {
     type SubmitStreamStream = Pin<Box<dyn Stream<Item = Result<SubmitStreamResponse, Status>> + Send>>;
 
     async fn submit_client_request(
@@ -82,7 +82,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::{Connection as _, UnaryClient};
+    use crate::{LoadConnection as _, UnaryClient};
 
     #[tokio::test]
     async fn echo_answers_the_longest_operation_and_stops() {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::oneshot};
 
-use crate::{Connection as _, UnaryClient, echo, fsync, latency::Latencies};
+use crate::{LoadConnection as _, UnaryClient, echo, fsync, latency::LatencyHistogram};
 
 /// Maximum number of echoes, and the maximum time for them.
 const ECHOES: u64 = 2000;
@@ -22,7 +22,7 @@ const ECHOES_WARM_UP: u64 = 200;
 
 /// The medians of a commit's parts, in microseconds, and their sum.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq)]
-pub struct Floor {
+pub struct CommitLatencyFloor {
     /// A loopback gRPC echo with a payload of the benchmark's size, from the client.
     pub client_echo: f64,
     /// The same from the leader to a follower; 0 without followers.
@@ -36,7 +36,7 @@ pub struct Floor {
 
 /// A part could not be measured.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum LatencyFloorError {
     /// The gRPC echo on loopback.
     #[error("cannot measure the gRPC echo as part of the floor: {0}; try again")]
     Echo(Box<dyn std::error::Error + Send + Sync>),
@@ -46,8 +46,12 @@ pub enum Error {
 }
 
 /// Measures all parts one after the other, for a cluster of this size. Takes a few seconds. Creates files in `directory`, and removes them.
-pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Floor, Error> {
-    let server = Server::start().await.map_err(echo_error)?;
+pub async fn measure(
+    size: usize,
+    members: usize,
+    directory: &Path,
+) -> Result<CommitLatencyFloor, LatencyFloorError> {
+    let server = EchoServer::start().await.map_err(echo_error)?;
     let client_echo = server.measure(size).await?;
     let node_echo = if members > 1 {
         server.measure(size).await?
@@ -58,8 +62,8 @@ pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Fl
     let fsync = tokio::task::spawn_blocking(move || fsync::measure(members, &directory)).await;
     let majority_sync = fsync
         .unwrap_or_else(|panicked| Err(io::Error::other(panicked)))
-        .map_err(Error::Fsync)?;
-    Ok(Floor {
+        .map_err(LatencyFloorError::Fsync)?;
+    Ok(CommitLatencyFloor {
         client_echo,
         node_echo,
         majority_sync,
@@ -67,7 +71,7 @@ pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Fl
     })
 }
 
-/// The name of the part [`Floor::majority_sync`], such as `3rd of 5 fdatasyncs`.
+/// The name of the part [`CommitLatencyFloor::majority_sync`], such as `3rd of 5 fdatasyncs`.
 pub fn name_of_fsync(members: usize) -> String {
     let majority = fsync::majority(members);
     let ordinal = match majority {
@@ -79,18 +83,18 @@ pub fn name_of_fsync(members: usize) -> String {
     format!("{majority}{ordinal} of {members} fdatasyncs")
 }
 
-fn echo_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    Error::Echo(Box::new(error))
+fn echo_error(error: impl std::error::Error + Send + Sync + 'static) -> LatencyFloorError {
+    LatencyFloorError::Echo(Box::new(error))
 }
 
 /// An echo server on its own thread.
-struct Server {
+struct EchoServer {
     address: SocketAddr,
     /// Dropping it stops the server.
     _stop: oneshot::Sender<()>,
 }
 
-impl Server {
+impl EchoServer {
     async fn start() -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel::<()>();
         let (bound, address) = oneshot::channel();
@@ -112,13 +116,13 @@ impl Server {
     }
 
     /// The median latency of consecutive echoes, in microseconds.
-    async fn measure(&self, size: usize) -> Result<f64, Error> {
+    async fn measure(&self, size: usize) -> Result<f64, LatencyFloorError> {
         let caller = UnaryClient::connect(self.address).await.map_err(echo_error)?;
         let operation = Bytes::from(vec![b'x'; size]);
         for _ in 0..ECHOES_WARM_UP {
             caller.write(operation.clone()).await.map_err(echo_error)?;
         }
-        let latencies = Latencies::new();
+        let latencies = LatencyHistogram::new();
         let started = Instant::now();
         while latencies.count() < ECHOES && started.elapsed() < ECHO_FOR {
             let sent = Instant::now();

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::latency::Latencies;
+use crate::latency::LatencyHistogram;
 
 /// Maximum number of rounds, and the maximum time for them.
 const ROUNDS: u32 = 300;
@@ -58,8 +58,8 @@ pub(crate) fn measure(disks: usize, directory: &Path) -> io::Result<f64> {
     Ok(latencies.summary().p50)
 }
 
-fn rounds(files: &[File]) -> io::Result<Latencies> {
-    let latencies = Latencies::new();
+fn rounds(files: &[File]) -> io::Result<LatencyHistogram> {
+    let latencies = LatencyHistogram::new();
     // The threads of the disks, and this thread.
     let barrier = Barrier::new(files.len() + 1);
     let stop_at = Instant::now() + ROUNDS_FOR;

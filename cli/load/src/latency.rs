@@ -13,13 +13,13 @@ const LATENCY_MAX: Duration = Duration::from_mins(2);
 
 /// A histogram of latencies, which many tasks can record at the same time.
 #[derive(Debug)]
-pub struct Latencies {
+pub struct LatencyHistogram {
     nanoseconds: Mutex<Histogram<u64>>,
 }
 
 /// Quantiles of latencies, in microseconds.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq)]
-pub struct Summary {
+pub struct LatencyQuantiles {
     /// The median.
     pub p50: f64,
     /// The 90th percentile.
@@ -32,13 +32,13 @@ pub struct Summary {
     pub max: f64,
 }
 
-impl Default for Latencies {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Latencies {
+impl LatencyHistogram {
     /// An empty histogram.
     pub fn new() -> Self {
         let histogram =
@@ -59,10 +59,10 @@ impl Latencies {
     }
 
     /// The summary; all zeros for an empty histogram.
-    pub fn summary(&self) -> Summary {
+    pub fn summary(&self) -> LatencyQuantiles {
         let histogram = self.histogram();
         let at = |quantile| microseconds(histogram.value_at_quantile(quantile));
-        Summary {
+        LatencyQuantiles {
             p50: at(0.5),
             p90: at(0.9),
             p99: at(0.99),
@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn summary_has_the_precision_of_the_histogram() {
-        let latencies = Latencies::new();
+        let latencies = LatencyHistogram::new();
         for microseconds in 1..=1000 {
             latencies.record(Duration::from_micros(microseconds));
         }
         let summary = latencies.summary();
-        let Summary {
+        let LatencyQuantiles {
             p50,
             p90,
             p99,
@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn empty_histograms_and_excessive_latencies_have_a_summary() {
         assert_eq!(
-            Latencies::new().summary(),
-            Summary {
+            LatencyHistogram::new().summary(),
+            LatencyQuantiles {
                 p50: 0.0,
                 p90: 0.0,
                 p99: 0.0,
@@ -135,7 +135,7 @@ mod tests {
                 max: 0.0
             }
         );
-        let latencies = Latencies::new();
+        let latencies = LatencyHistogram::new();
         latencies.record(Duration::ZERO);
         latencies.record(Duration::from_hours(1));
         assert_eq!(latencies.count(), 2);

@@ -10,51 +10,51 @@ use std::{
 
 use tokio::task::JoinSet;
 
-use crate::{connection::WriteError, latency::Latencies, span::Span};
+use crate::{connection::LoadWriteError, latency::LatencyHistogram, span::LoadTimeSpan};
 
 /// Interval between calls of `tick`.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The result of a load.
 #[derive(Debug)]
-pub struct Outcome {
-    /// Latencies of the operations that were answered within the measured time.
-    pub latencies: Latencies,
-    /// Number of operations that were answered within the measured time.
-    pub answered: u64,
+pub struct LoadOutcome {
+    /// Latencies of the operations that were acknowledged within the measured time.
+    pub latencies: LatencyHistogram,
+    /// Number of operations that were acknowledged within the measured time.
+    pub acknowledged: u64,
     /// Number of operations that failed at any time.
     pub errors: u64,
     /// The first error.
-    pub first_error: Option<WriteError>,
+    pub first_error: Option<LoadWriteError>,
 }
 
-impl Outcome {
-    /// Answers per second during the measured time of `span`.
+impl LoadOutcome {
+    /// Acknowledged operations per second during the measured time of `span`.
     #[expect(
         clippy::cast_precision_loss,
         reason = "a rate for people needs no more than 53 bits"
     )]
-    pub fn per_second(&self, span: &Span) -> f64 {
-        self.answered as f64 / span.measured().as_secs_f64()
+    pub fn per_second(&self, span: &LoadTimeSpan) -> f64 {
+        self.acknowledged as f64 / span.measured().as_secs_f64()
     }
 }
 
 /// The recorder that the clients of a load share.
 #[derive(Debug)]
-pub(crate) struct Recorder {
-    span: Span,
-    latencies: Latencies,
-    answered: AtomicU64,
+pub(crate) struct LoadRecorder {
+    span: LoadTimeSpan,
+    latencies: LatencyHistogram,
+    acknowledged: AtomicU64,
     errors: AtomicU64,
-    first_error: Mutex<Option<WriteError>>,
+    first_error: Mutex<Option<LoadWriteError>>,
 }
 
-impl Recorder {
-    pub(crate) fn new(span: Span) -> Self {
+impl LoadRecorder {
+    pub(crate) fn new(span: LoadTimeSpan) -> Self {
         Self {
             span,
-            latencies: Latencies::new(),
-            answered: AtomicU64::new(0),
+            latencies: LatencyHistogram::new(),
+            acknowledged: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             first_error: Mutex::new(None),
         }
@@ -64,16 +64,16 @@ impl Recorder {
         Instant::now() >= self.span.until
     }
 
-    /// An operation was answered now.
-    pub(crate) fn answered(&self, sent: Instant) {
+    /// Records an operation that was acknowledged just now.
+    pub(crate) fn record_success(&self, sent: Instant) {
         let now = Instant::now();
         if self.span.measures(now) {
-            self.answered.fetch_add(1, Ordering::Relaxed);
+            self.acknowledged.fetch_add(1, Ordering::Relaxed);
             self.latencies.record(now.duration_since(sent));
         }
     }
 
-    pub(crate) fn failed(&self, error: WriteError) {
+    pub(crate) fn record_failure(&self, error: LoadWriteError) {
         self.errors.fetch_add(1, Ordering::Relaxed);
         self.first_error
             .lock()
@@ -81,11 +81,11 @@ impl Recorder {
             .get_or_insert(error);
     }
 
-    pub(crate) fn into_outcome(self) -> Outcome {
+    pub(crate) fn into_outcome(self) -> LoadOutcome {
         let first_error = self.first_error.into_inner();
-        Outcome {
+        LoadOutcome {
             latencies: self.latencies,
-            answered: self.answered.into_inner(),
+            acknowledged: self.acknowledged.into_inner(),
             errors: self.errors.into_inner(),
             first_error: first_error.unwrap_or_else(PoisonError::into_inner),
         }
@@ -114,31 +114,31 @@ mod tests {
     fn operations_count_by_the_time_of_their_answer() {
         let now = Instant::now();
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
-        let span = Span {
+        let span = LoadTimeSpan {
             begin: ago(20),
             from: ago(10),
             until: now + Duration::from_secs(1000),
         };
-        let recorder = Recorder::new(span);
-        recorder.answered(ago(15));
+        let recorder = LoadRecorder::new(span);
+        recorder.record_success(ago(15));
         let outcome = recorder.into_outcome();
-        assert_eq!((outcome.answered, outcome.latencies.count()), (1, 1));
+        assert_eq!((outcome.acknowledged, outcome.latencies.count()), (1, 1));
     }
 
     #[test]
     fn first_error_is_kept() {
         let now = Instant::now();
-        let recorder = Recorder::new(Span {
+        let recorder = LoadRecorder::new(LoadTimeSpan {
             begin: now,
             from: now,
             until: now,
         });
         assert!(recorder.is_over());
-        recorder.answered(now);
-        recorder.failed(WriteError::Call(Status::aborted("one")));
-        recorder.failed(WriteError::Call(Status::aborted("two")));
+        recorder.record_success(now);
+        recorder.record_failure(LoadWriteError::Call(Status::aborted("one")));
+        recorder.record_failure(LoadWriteError::Call(Status::aborted("two")));
         let outcome = recorder.into_outcome();
-        assert_eq!((outcome.answered, outcome.errors), (0, 2));
+        assert_eq!((outcome.acknowledged, outcome.errors), (0, 2));
         assert_eq!(outcome.first_error.unwrap().to_string(), "Aborted: one");
     }
 }

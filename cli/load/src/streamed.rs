@@ -10,19 +10,19 @@ use raftlog_client::{SEQUENCES_MAX, Session};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
-    connection::WriteError,
-    recorder::{Outcome, Recorder, join},
-    span::Span,
+    connection::LoadWriteError,
+    recorder::{LoadOutcome, LoadRecorder, join},
+    span::LoadTimeSpan,
 };
 
 /// Runs a stream for each session. Calls `tick` about ten times a second with the elapsed time.
 pub async fn run(
     sessions: Vec<Session>,
     operation: &Bytes,
-    span: Span,
+    span: LoadTimeSpan,
     tick: impl FnMut(Duration),
-) -> Outcome {
-    let recorder = Arc::new(Recorder::new(span));
+) -> LoadOutcome {
+    let recorder = Arc::new(LoadRecorder::new(span));
     let mut tasks = JoinSet::new();
     for session in sessions {
         tasks.spawn(stream(session, operation.clone(), Arc::clone(&recorder)));
@@ -34,11 +34,11 @@ pub async fn run(
 }
 
 /// Keeps as many operations in progress as a stream allows.
-async fn stream(session: Session, operation: Bytes, recorder: Arc<Recorder>) {
+async fn stream(session: Session, operation: Bytes, recorder: Arc<LoadRecorder>) {
     let (sender, mut receiver) = session.into_stream();
     let (times, mut sent_at) = mpsc::channel(usize::try_from(SEQUENCES_MAX).unwrap_or(1));
     let recorder = &*recorder;
-    // The stream ends when this future completes and drops the sender; then the answers end as well.
+    // The stream ends when this future completes and drops the sender; then the responses end as well.
     let sending = async move {
         while !recorder.is_over() {
             // The capacity of this channel limits the operations in progress.
@@ -56,11 +56,11 @@ async fn stream(session: Session, operation: Bytes, recorder: Arc<Recorder>) {
                 Ok(answered) => {
                     for _ in 0..answered.count {
                         if let Some(sent) = sent_at.recv().await {
-                            recorder.answered(sent);
+                            recorder.record_success(sent);
                         }
                     }
                 }
-                Err(error) => recorder.failed(WriteError::Client(error)),
+                Err(error) => recorder.record_failure(LoadWriteError::Client(error)),
             }
             if recorder.is_over() {
                 return;

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use raftlog_proto::v1::{SubmitClientRequestRequest, operations_client::OperationsClient};
 use tonic::transport::{Channel, Error};
 
-use crate::connection::{Connection, WriteError};
+use crate::connection::{LoadConnection, LoadWriteError};
 
 /// Calls `SubmitClientRequest` and does nothing else: no session, no deadline, no retries, and no search for the leader.
 #[derive(Clone, Debug)]
@@ -22,15 +22,15 @@ impl UnaryClient {
     }
 }
 
-impl Connection for UnaryClient {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+impl LoadConnection for UnaryClient {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         async move {
             let request = SubmitClientRequestRequest {
                 operation,
                 ..Default::default()
             };
-            let answer = self.0.clone().submit_client_request(request).await;
-            answer.map(drop).map_err(WriteError::Call)
+            let response = self.0.clone().submit_client_request(request).await;
+            response.map(drop).map_err(LoadWriteError::Call)
         }
         .boxed()
     }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Error, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use raftlog_client::{Append, Client, Endpoint, NewOperation, Options, Selection};
-use raftlog_load::{Connection, closed};
+use raftlog_load::{LoadConnection, closed};
 use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, QueryError, State, Timers};
 use tokio::time::{sleep, timeout};
@@ -164,7 +164,7 @@ impl Flags {
 
     async fn rate(&self, cluster: &mut Cluster, data: Bytes) -> Result<Sample> {
         let load = async {
-            let connection: Arc<dyn Connection> = Arc::new(UntilExecuted(cluster.client()?));
+            let connection: Arc<dyn LoadConnection> = Arc::new(UntilExecuted(cluster.client()?));
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &data, span, |_| {}).await;
             Ok((outcome, span))
@@ -175,7 +175,7 @@ impl Flags {
             return Err(error).context("an operation failed");
         }
         ensure!(
-            outcome.answered > 0,
+            outcome.acknowledged > 0,
             "no operation was answered: raise --duration"
         );
         Ok(vec![(RATE, outcome.per_second(&span))])

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use futures::future::{BoxFuture, FutureExt as _};
 use raftlog_client::{Append, Client, NewOperation, WaitFor};
-use raftlog_load::{Connection, UnaryClient, WriteError, closed};
+use raftlog_load::{LoadConnection, LoadWriteError, UnaryClient, closed};
 use state_machine::Listen;
 
 use crate::{
@@ -199,7 +199,7 @@ impl Flags {
         let leader = cluster.leader().await?;
         let before = Work::so_far(&cluster, leader).await?;
         let load = async {
-            let connection: Arc<dyn Connection> = match case {
+            let connection: Arc<dyn LoadConnection> = match case {
                 Case::Unary => {
                     let port = cluster.servers.port(Port::Clients, leader);
                     Arc::new(UnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
@@ -207,7 +207,7 @@ impl Flags {
                 Case::Executed => Arc::new(UntilExecuted(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
-            let connection: Arc<dyn Connection> = Arc::new(Randomized(connection));
+            let connection: Arc<dyn LoadConnection> = Arc::new(Randomized(connection));
             let operation = operation(self.sizes.payload);
             let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
@@ -219,7 +219,7 @@ impl Flags {
             return Err(error).context("an operation failed");
         }
         ensure!(
-            outcome.answered > 0,
+            outcome.acknowledged > 0,
             "no operation was answered: raise --duration"
         );
         let latency = outcome.latencies.summary();
@@ -258,10 +258,10 @@ async fn disk_at_rest(servers: &mut Servers, operations: u64) -> Result<Sample> 
 }
 
 /// Replaces each operation with as many random bytes.
-struct Randomized(Arc<dyn Connection>);
+struct Randomized(Arc<dyn LoadConnection>);
 
-impl Connection for Randomized {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+impl LoadConnection for Randomized {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         let mut data = vec![0_u8; operation.len()];
         rand::fill(data.as_mut_slice());
         self.0.write(data.into())
@@ -292,10 +292,17 @@ pub(crate) fn start_state_machines(
 /// Calls `append`, because a `submit` that waits for the execution does not share a request.
 pub(crate) struct UntilExecuted(pub(crate) Client);
 
-impl Connection for UntilExecuted {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+impl LoadConnection for UntilExecuted {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), LoadWriteError>> {
         let append = Append::new([NewOperation::new(operation)]).wait_for(WaitFor::Executed);
-        async move { self.0.append(append).await.map(drop).map_err(WriteError::Append) }.boxed()
+        async move {
+            self.0
+                .append(append)
+                .await
+                .map(drop)
+                .map_err(LoadWriteError::Append)
+        }
+        .boxed()
     }
 }
 

@@ -10,9 +10,9 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::Options;
 use raftlog_load::{
-    Connection, Outcome, Span, closed,
-    floor::{self, Floor},
-    latency::Summary,
+    LoadConnection, LoadOutcome, LoadTimeSpan, closed,
+    floor::{self, CommitLatencyFloor},
+    latency::LatencyQuantiles,
     streamed,
 };
 use raftlog_proto::OPERATION_BYTES_MAX;
@@ -72,8 +72,8 @@ struct Report {
     operations: u64,
     errors: u64,
     operations_per_second: f64,
-    latency_microseconds: Summary,
-    floor_microseconds: Floor,
+    latency_microseconds: LatencyQuantiles,
+    floor_microseconds: CommitLatencyFloor,
     /// The median latency divided by the floor.
     p50_over_floor: f64,
 }
@@ -96,7 +96,7 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         eprintln!("raftctl: {notice}");
     }
-    if outcome.answered == 0 && outcome.first_error.is_none() {
+    if outcome.acknowledged == 0 && outcome.first_error.is_none() {
         return Err(Failure::failed(
             "no operation was answered within --duration, so there is no latency; measure for longer",
         ));
@@ -117,12 +117,14 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
     }
 }
 
-async fn measure_floor(arguments: &BenchArgs) -> Result<Floor, Failure> {
+async fn measure_floor(arguments: &BenchArgs) -> Result<CommitLatencyFloor, Failure> {
     let directory = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
     let measured = floor::measure(arguments.size, MEMBERS, &directory).await;
     measured.map_err(|error| match error {
-        floor::Error::Echo(_) => Failure::failed(error.to_string()),
-        floor::Error::Fsync(_) => Failure::failed(format!("{error}; choose a directory with --data-dir")),
+        floor::LatencyFloorError::Echo(_) => Failure::failed(error.to_string()),
+        floor::LatencyFloorError::Fsync(_) => {
+            Failure::failed(format!("{error}; choose a directory with --data-dir"))
+        }
     })
 }
 
@@ -131,13 +133,13 @@ async fn measure(
     common: &Common,
     arguments: &BenchArgs,
     tick: impl FnMut(Duration),
-) -> Result<Outcome, Failure> {
+) -> Result<LoadOutcome, Failure> {
     let operation = Bytes::from(vec![b'x'; arguments.size]);
     if arguments.shared {
         let client = common.client(Options::default())?;
         // This finds the leader, and fails early without a cluster.
         client.open_session().await?;
-        let span = Span::from_now(arguments.warm_up, arguments.duration);
+        let span = LoadTimeSpan::from_now(arguments.warm_up, arguments.duration);
         return Ok(closed::run(
             &[Arc::new(client)],
             arguments.clients.into(),
@@ -148,19 +150,19 @@ async fn measure(
         .await);
     }
     let sessions = sessions::open(common, arguments.clients).await?;
-    let span = Span::from_now(arguments.warm_up, arguments.duration);
+    let span = LoadTimeSpan::from_now(arguments.warm_up, arguments.duration);
     if arguments.stream {
         return Ok(streamed::run(sessions, &operation, span, tick).await);
     }
-    let connections: Vec<Arc<dyn Connection>> = sessions
+    let connections: Vec<Arc<dyn LoadConnection>> = sessions
         .into_iter()
-        .map(|session| Arc::new(session) as Arc<dyn Connection>)
+        .map(|session| Arc::new(session) as Arc<dyn LoadConnection>)
         .collect();
     Ok(closed::run(&connections, connections.len(), &operation, span, tick).await)
 }
 
-fn report(arguments: &BenchArgs, outcome: &Outcome, floor: Floor) -> Report {
-    let operations = outcome.answered;
+fn report(arguments: &BenchArgs, outcome: &LoadOutcome, floor: CommitLatencyFloor) -> Report {
+    let operations = outcome.acknowledged;
     let seconds = arguments.duration.as_secs_f64();
     let latency = outcome.latencies.summary();
     Report {
@@ -242,13 +244,13 @@ fn milliseconds(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_load::latency::Latencies;
+    use raftlog_load::latency::LatencyHistogram;
 
     use super::*;
 
     #[test]
     fn report_compares_the_median_with_the_floor() {
-        let latencies = Latencies::new();
+        let latencies = LatencyHistogram::new();
         for _ in 0..5000 {
             latencies.record(Duration::from_micros(900));
         }
@@ -261,15 +263,15 @@ mod tests {
             shared: false,
             data_dir: None,
         };
-        let floor = Floor {
+        let floor = CommitLatencyFloor {
             client_echo: 100.0,
             node_echo: 100.0,
             majority_sync: 250.0,
             sum: 450.0,
         };
-        let outcome = Outcome {
+        let outcome = LoadOutcome {
             latencies,
-            answered: 5000,
+            acknowledged: 5000,
             errors: 0,
             first_error: None,
         };
