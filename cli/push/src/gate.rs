@@ -1,4 +1,4 @@
-//! Gives [`Probing`] the time, and applies its limit to the worker.
+//! Drives the [`CircuitBreaker`] with the clock, and applies its concurrency limit to the worker.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,23 +8,23 @@ use raftlog_client::consumer::Concurrency;
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
 
-use crate::Monitor;
-use crate::probing::Probing;
+use crate::PushWorkerMonitor;
+use crate::circuit_breaker::CircuitBreaker;
 
-pub(crate) struct Gate {
-    probing: Mutex<Probing>,
+pub(crate) struct CircuitBreakerGate {
+    breaker: Mutex<CircuitBreaker>,
     concurrency: Concurrency,
-    /// Wakes `keep_time` when the limit falls to 0, so that it sets its timer for the end of the pause.
+    /// Wakes `run_timer` when the limit falls to 0, so that it sets its timer for the end of the pause.
     paused: Notify,
-    monitor: Arc<Monitor>,
+    monitor: Arc<PushWorkerMonitor>,
 }
 
-impl Gate {
-    pub(crate) fn new(probing: Probing, monitor: Arc<Monitor>) -> Self {
-        monitor.endpoint_is(probing.endpoint());
+impl CircuitBreakerGate {
+    pub(crate) fn new(probing: CircuitBreaker, monitor: Arc<PushWorkerMonitor>) -> Self {
+        monitor.set_endpoint_state(probing.endpoint());
         Self {
             concurrency: Concurrency::new(probing.limit(Instant::now())),
-            probing: Mutex::new(probing),
+            breaker: Mutex::new(probing),
             paused: Notify::new(),
             monitor,
         }
@@ -36,8 +36,8 @@ impl Gate {
 
     /// Calls `call` with the current time, and then gives the resulting limit to the worker and the state of the endpoint to the monitor.
     /// The limit changes under the same lock, so an older one never replaces a newer one.
-    pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Probing, Instant) -> T) -> T {
-        let mut probing = self.probing.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn with_breaker<T>(&self, call: impl FnOnce(&mut CircuitBreaker, Instant) -> T) -> T {
+        let mut probing = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let before = probing.endpoint();
         let result = call(&mut probing, now);
@@ -49,15 +49,15 @@ impl Gate {
             }
         }
         if probing.endpoint() != before {
-            self.monitor.endpoint_is(probing.endpoint());
+            self.monitor.set_endpoint_state(probing.endpoint());
         }
         result
     }
 
     /// Ends each pause when its time is up.
-    pub(crate) async fn keep_time(&self) -> Infallible {
+    pub(crate) async fn run_timer(&self) -> Infallible {
         loop {
-            match self.with(|probing, now| probing.next_rise(now)) {
+            match self.with_breaker(|probing, now| probing.next_limit_increase(now)) {
                 // A later outage may have a shorter pause.
                 Some(due) => tokio::select! {
                     () = sleep_until(due.into()) => {}

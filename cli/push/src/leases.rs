@@ -12,9 +12,9 @@ use raftlog_trace::{TRACEPARENT, TRACESTATE, TraceContext};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::gate::Gate;
-use crate::probing::{Blame, Sign, Turn};
-use crate::{Monitor, Settings};
+use crate::circuit_breaker::{FailureAttribution, OutageEvidence, PushRequestPermit};
+use crate::gate::CircuitBreakerGate;
+use crate::{PushWorkerConfig, PushWorkerMonitor};
 
 /// After this time, a lease begins no further request, and its remaining operations are released. So other queues get a slot, and a crash
 /// repeats little. A request in progress is not interrupted.
@@ -22,41 +22,41 @@ const LEASE_USE_MAX: Duration = Duration::from_secs(1);
 /// After a signal has ended a command, this process waits so long for the same signal, before it counts a failed attempt.
 const OWN_SIGNAL_WAIT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Leases<E> {
-    endpoints: Mutex<Endpoints<E>>,
-    settings: Settings,
-    pub(crate) gate: Gate,
-    monitor: Arc<Monitor>,
+pub(crate) struct PushLeaseHandler<E> {
+    endpoints: Mutex<PushEndpointPool<E>>,
+    settings: PushWorkerConfig,
+    pub(crate) gate: CircuitBreakerGate,
+    monitor: Arc<PushWorkerMonitor>,
     is_stopping: watch::Sender<bool>,
 }
 
-struct Endpoints<E> {
+struct PushEndpointPool<E> {
     /// The template from which the other endpoints are made. No attempt uses it.
-    first: E,
+    template: E,
     /// The endpoints that no attempt uses now. Each keeps its connection. There are never more than the attempts that have run at one time.
     idle: Vec<E>,
 }
 
 /// The action that follows a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    /// After this wait, or else after the backoff.
+pub(crate) enum FailedAttemptAction {
+    /// Retry after this delay, or else after the backoff.
     Retry(Option<Duration>),
     Park,
     Release,
 }
 
-impl Next {
+impl FailedAttemptAction {
     /// `backoff` is the wait that the queue would get by itself. `Retry-After` can only lengthen it.
-    fn after(kind: Kind, operations: usize, blame: Blame, backoff: Duration) -> Self {
+    fn after(kind: Kind, operations: usize, blame: FailureAttribution, backoff: Duration) -> Self {
         match (blame, kind) {
-            (Blame::Endpoint, _) => Self::Release,
-            (Blame::Queue, Kind::Never) if operations == 1 => Self::Park,
-            // It is unknown which operation of the batch was refused. The next leases have one operation each, so the right one is parked
-            // then. They come at once, because waiting would not change the answer.
-            (Blame::Queue, Kind::Never) => Self::Retry(Some(Duration::ZERO)),
-            (Blame::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
-            (Blame::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
+            (FailureAttribution::Endpoint, _) => Self::Release,
+            (FailureAttribution::Queue, Kind::Never) if operations == 1 => Self::Park,
+            // It is unknown which operation of the batch was rejected. The next leases have one operation each, so the right one is parked
+            // then. They come at once, because waiting would not change the response.
+            (FailureAttribution::Queue, Kind::Never) => Self::Retry(Some(Duration::ZERO)),
+            (FailureAttribution::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
+            (FailureAttribution::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
         }
     }
 
@@ -70,11 +70,16 @@ impl Next {
     }
 }
 
-impl<E: Endpoint> Leases<E> {
-    pub(crate) fn new(first: E, settings: Settings, gate: Gate, monitor: Arc<Monitor>) -> Self {
+impl<E: Endpoint> PushLeaseHandler<E> {
+    pub(crate) fn new(
+        template: E,
+        settings: PushWorkerConfig,
+        gate: CircuitBreakerGate,
+        monitor: Arc<PushWorkerMonitor>,
+    ) -> Self {
         let idle = Vec::new();
         Self {
-            endpoints: Mutex::new(Endpoints { first, idle }),
+            endpoints: Mutex::new(PushEndpointPool { template, idle }),
             settings,
             gate,
             monitor,
@@ -93,13 +98,15 @@ impl<E: Endpoint> Leases<E> {
         let began = Instant::now();
         let mut attempt = lease.attempt;
         let mut rest = lease.operations.as_slice();
-        while let Some(first) = rest.first() {
+        while let Some(template) = rest.first() {
             if *self.is_stopping.borrow() || began.elapsed() >= LEASE_USE_MAX {
                 return Outcome::release();
             }
-            let turn = self.gate.with(|probing, now| probing.take_turn(now, first.index));
+            let turn = self
+                .gate
+                .with_breaker(|probing, now| probing.acquire_permit(now, template.index));
             let Some(turn) = turn else {
-                return self.held_up(attempt);
+                return self.release_blocked(attempt);
             };
             let count = self.settings.batch.map_or(1, |_| batch_length(rest));
             let (operations, later) = rest.split_at(count);
@@ -109,21 +116,21 @@ impl<E: Endpoint> Leases<E> {
                 }
                 return self.fail(turn, &failed, count, attempt);
             }
-            self.gate.with(|probing, now| probing.accepted(now, turn));
+            self.gate.with_breaker(|probing, now| probing.accepted(now, turn));
             self.monitor.metrics.delivered.inc_by(count as u64);
-            lease.done_through(operations.last().unwrap_or(first).index);
+            lease.done_through(operations.last().unwrap_or(template).index);
             attempt = 1;
             rest = later;
         }
         Outcome::ack()
     }
 
-    /// Gives a lease back without a request, because the endpoint is down. A queue that has failed keeps its own error.
-    fn held_up(&self, attempt: u32) -> Outcome {
+    /// Releases a lease without a request, because the endpoint is down. A queue that has failed keeps its own error.
+    fn release_blocked(&self, attempt: u32) -> Outcome {
         if attempt > 1 {
             return Outcome::release();
         }
-        Outcome::release_because(self.monitor.obstacle())
+        Outcome::release_because(self.monitor.blocked_reason())
     }
 
     /// Whether the stop of this process may have caused the failure: an init system stops the command or a local endpoint with it.
@@ -140,20 +147,20 @@ impl<E: Endpoint> Leases<E> {
     }
 
     /// Ends a lease after the failure of a request with this many operations.
-    fn fail(&self, turn: Turn, failed: &Failed, operations: usize, attempt: u32) -> Outcome {
+    fn fail(&self, turn: PushRequestPermit, failed: &Failed, operations: usize, attempt: u32) -> Outcome {
         let sign = if failed.is_about_endpoint() {
-            Sign::Clear
+            OutageEvidence::Clear
         } else {
-            Sign::Doubtful
+            OutageEvidence::Ambiguous
         };
-        let next = self.gate.with(|probing, now| {
+        let next = self.gate.with_breaker(|probing, now| {
             let blame = if failed.kind == Kind::Never {
                 probing.rejected(now, turn);
-                Blame::Queue
+                FailureAttribution::Queue
             } else {
                 probing.failed(now, turn, sign, failed.kind.retry_after())
             };
-            Next::after(failed.kind, operations, blame, probing.backoff_after(attempt))
+            FailedAttemptAction::after(failed.kind, operations, blame, probing.backoff_after(attempt))
         });
         self.monitor.attempt_failed(turn.index, failed, next);
         next.outcome(&failed.why)
@@ -164,7 +171,7 @@ impl<E: Endpoint> Leases<E> {
         let operations: Vec<_> = operations
             .iter()
             .zip(&contexts)
-            .map(|(operation, context)| delivered(operation, context.as_ref()))
+            .map(|(operation, context)| to_delivery(operation, context.as_ref()))
             .collect();
         let call = Call {
             caller: Caller::Consumer(&self.settings.declaration.name),
@@ -175,20 +182,23 @@ impl<E: Endpoint> Leases<E> {
         };
         let mut endpoint = {
             let mut endpoints = self.endpoints();
-            endpoints.idle.pop().unwrap_or_else(|| endpoints.first.another())
+            endpoints
+                .idle
+                .pop()
+                .unwrap_or_else(|| endpoints.template.another())
         };
         let began = Instant::now();
-        let answer = endpoint.attempt(&call).await;
+        let response = endpoint.attempt(&call).await;
         self.monitor
             .metrics
             .seconds
             .observe(began.elapsed().as_secs_f64());
         self.endpoints().idle.push(endpoint);
-        let outcome = answer.of(0).expect("an answer has at least one outcome");
+        let outcome = response.of(0).expect("an answer has at least one outcome");
         outcome.as_ref().map(drop).map_err(Clone::clone)
     }
 
-    fn endpoints(&self) -> MutexGuard<'_, Endpoints<E>> {
+    fn endpoints(&self) -> MutexGuard<'_, PushEndpointPool<E>> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -215,7 +225,7 @@ fn stored_context(operation: &LoggedOperation) -> Option<TraceContext> {
     TraceContext::parse(parent, state)
 }
 
-fn delivered<'a>(operation: &'a LoggedOperation, trace: Option<&'a TraceContext>) -> Operation<'a> {
+fn to_delivery<'a>(operation: &'a LoggedOperation, trace: Option<&'a TraceContext>) -> Operation<'a> {
     let headers = operation.headers.iter();
     // Operations from before feature level 3 have no time, and no other fields.
     let fields = (operation.time_micros > 0).then(|| Fields {
@@ -251,22 +261,57 @@ mod tests {
         let backoff = Duration::from_secs(4);
         let shorter = Duration::from_secs(1);
         for (kind, operations, blame, expected) in [
-            (Kind::Never, 1, Blame::Queue, Next::Park),
-            (Kind::Never, 2, Blame::Queue, Next::Retry(Some(zero))),
-            (Kind::Unanswered, 1, Blame::Queue, Next::Retry(None)),
-            (Kind::Later(zero), 2, Blame::Queue, Next::Retry(None)),
-            (Kind::Later(seconds), 1, Blame::Queue, Next::Retry(Some(seconds))),
+            (
+                Kind::Never,
+                1,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Park,
+            ),
+            (
+                Kind::Never,
+                2,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(Some(zero)),
+            ),
+            (
+                Kind::Unanswered,
+                1,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(None),
+            ),
+            (
+                Kind::Later(zero),
+                2,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(None),
+            ),
+            (
+                Kind::Later(seconds),
+                1,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(Some(seconds)),
+            ),
             (
                 Kind::Later(Duration::MAX),
                 1,
-                Blame::Queue,
-                Next::Retry(Some(RETRY_AFTER_MAX)),
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(Some(RETRY_AFTER_MAX)),
             ),
-            (Kind::Later(shorter), 1, Blame::Queue, Next::Retry(Some(backoff))),
-            (Kind::Later(seconds), 1, Blame::Endpoint, Next::Release),
+            (
+                Kind::Later(shorter),
+                1,
+                FailureAttribution::Queue,
+                FailedAttemptAction::Retry(Some(backoff)),
+            ),
+            (
+                Kind::Later(seconds),
+                1,
+                FailureAttribution::Endpoint,
+                FailedAttemptAction::Release,
+            ),
         ] {
             assert_eq!(
-                Next::after(kind, operations, blame, backoff),
+                FailedAttemptAction::after(kind, operations, blame, backoff),
                 expected,
                 "{kind:?}"
             );

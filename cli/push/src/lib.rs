@@ -1,12 +1,12 @@
 //! The worker of `raftctl deliver`: it joins the leases of the Rust SDK to the transports of the executors.
 //!
-//! [`run`] declares a consumer and works for it. A [`Monitor`] has its status, its metrics and its log lines.
+//! [`run`] declares a consumer and works for it. A [`PushWorkerMonitor`] has its status, its metrics and its log lines.
 
+mod circuit_breaker;
 mod gate;
 mod leases;
 mod metrics;
 mod monitor;
-mod probing;
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -19,20 +19,20 @@ use raftlog_delivery::Endpoint;
 use raftlog_health::DeliverReason;
 use tokio::time::sleep;
 
-use gate::Gate;
-use leases::Leases;
-pub use monitor::Monitor;
-use probing::{Probing, Waits};
+use circuit_breaker::{CircuitBreaker, QueueBackoffRange};
+use gate::CircuitBreakerGate;
+use leases::PushLeaseHandler;
+pub use monitor::PushWorkerMonitor;
 
-/// The wait between two requests for the status of the consumer, and between two declarations that get no answer.
+/// The wait between two requests for the status of the consumer, and between two declarations that get no response.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings of a delivery: its consumer, and the way its operations are sent.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct PushWorkerConfig {
     /// The consumer.
     pub declaration: DeclareConsumerRequest,
-    /// Attempts at a time.
+    /// Maximum number of concurrent attempts.
     pub parallel: usize,
     /// The most operations in a request; `None` without batches.
     pub batch: Option<usize>,
@@ -40,12 +40,12 @@ pub struct Settings {
     pub timeout: Duration,
 }
 
-/// Delivers until `stop` is ready, or the cluster refuses the worker. It outlasts outages, also at the start.
+/// Delivers until `stop` is ready, or the cluster rejects the worker. It outlasts outages, also at the start.
 pub async fn run(
     client: &Client,
     endpoint: impl Endpoint,
-    settings: &Settings,
-    monitor: &Arc<Monitor>,
+    settings: &PushWorkerConfig,
+    monitor: &Arc<PushWorkerMonitor>,
     stop: impl Future,
 ) -> Result<(), Error> {
     let client = &client.outlasting_proxy_denials();
@@ -54,14 +54,19 @@ pub async fn run(
         declared = declare(client, settings, monitor) => declared?,
         _ = &mut stop => return Ok(()),
     };
-    let probing = Probing::new(settings.parallel, waits_of(&consumer));
+    let probing = CircuitBreaker::new(settings.parallel, backoff_of(&consumer));
     monitor.declared(consumer, &endpoint);
-    let gate = Gate::new(probing, Arc::clone(monitor));
+    let gate = CircuitBreakerGate::new(probing, Arc::clone(monitor));
     let mut worker = Worker::with_declaration(settings.declaration.clone()).concurrency(gate.concurrency());
     if let Some(batch) = settings.batch {
         worker = worker.lease_operations(batch);
     }
-    let leases = Arc::new(Leases::new(endpoint, settings.clone(), gate, Arc::clone(monitor)));
+    let leases = Arc::new(PushLeaseHandler::new(
+        endpoint,
+        settings.clone(),
+        gate,
+        Arc::clone(monitor),
+    ));
     let shared = Arc::clone(&leases);
     let stop = async {
         stop.await;
@@ -69,12 +74,12 @@ pub async fn run(
     };
     tokio::select! {
         ended = client.consume_leases(worker, stop, move |lease| Arc::clone(&shared).deliver(lease)) => ended,
-        never = leases.gate.keep_time() => match never {},
+        never = leases.gate.run_timer() => match never {},
         never = observe(client, settings, monitor, &leases.gate) => match never {},
     }
 }
 
-/// Whether an error passes by itself, so that [`run`] should be called again.
+/// Whether an error is transient, so that [`run`] should be called again.
 pub fn is_temporary(error: &Error) -> bool {
     monitor::reason_of(error) == DeliverReason::Unreachable
 }
@@ -82,7 +87,11 @@ pub fn is_temporary(error: &Error) -> bool {
 /// Declares the consumer, and tries again for as long as the cluster is unreachable. This declaration names no worker, so its update
 /// replaces the filter at once. The SDK's worker then declares the same again, which changes nothing. That alone would only add to the
 /// filter, tell nobody about an outage, and end if no endpoint is a node yet, as behind a proxy.
-async fn declare(client: &Client, settings: &Settings, monitor: &Monitor) -> Result<Consumer, Error> {
+async fn declare(
+    client: &Client,
+    settings: &PushWorkerConfig,
+    monitor: &PushWorkerMonitor,
+) -> Result<Consumer, Error> {
     loop {
         match client.declare_consumer(settings.declaration.clone()).await {
             Ok(declared) => return Ok(declared.consumer.unwrap_or_default()),
@@ -93,15 +102,20 @@ async fn declare(client: &Client, settings: &Settings, monitor: &Monitor) -> Res
     }
 }
 
-fn waits_of(consumer: &Consumer) -> Waits {
+fn backoff_of(consumer: &Consumer) -> QueueBackoffRange {
     let settings = consumer.settings.clone().unwrap_or_default();
-    Waits {
+    QueueBackoffRange {
         first: Duration::from_millis(settings.backoff_min_milliseconds()),
         longest: Duration::from_millis(settings.backoff_max_milliseconds()),
     }
 }
 
-async fn observe(client: &Client, settings: &Settings, monitor: &Monitor, gate: &Gate) -> Infallible {
+async fn observe(
+    client: &Client,
+    settings: &PushWorkerConfig,
+    monitor: &PushWorkerMonitor,
+    gate: &CircuitBreakerGate,
+) -> Infallible {
     loop {
         sleep(INTERVAL).await;
         match client.get_consumer(&settings.declaration.name).await {
@@ -111,8 +125,8 @@ async fn observe(client: &Client, settings: &Settings, monitor: &Monitor, gate: 
                     .causes
                     .as_ref()
                     .is_some_and(|it| it.oldest_failing.is_none());
-                gate.with(|probing, now| {
-                    probing.waits = waits_of(&consumer);
+                gate.with_breaker(|probing, now| {
+                    probing.backoff = backoff_of(&consumer);
                     if looks_fine {
                         probing.report_again(now);
                     }

@@ -7,10 +7,10 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raftlog_health::{DeliverStatus, EndpointState};
 
 /// Names and values of labels.
-type Labels<const N: usize> = [(&'static str, String); N];
+type PushMetricLabels<const N: usize> = [(&'static str, String); N];
 
 raftlog_metrics::declare! {
-    pub(crate) struct Metrics {
+    pub(crate) struct PushWorkerMetrics {
         /// Operations that this process has delivered, including repeats
         pub(crate) delivered: Counter = "raftlog_deliver_operations",
         /// Attempts of this process that have failed
@@ -22,19 +22,19 @@ raftlog_metrics::declare! {
         /// 1 while the endpoint counts as down, and gets only probes
         down: Gauge = "raftlog_deliver_endpoint_down",
         /// By consumer, for all its workers: operations that are not done; absent while that is not known
-        pending: Family<Labels<1>, Gauge> = "raftlog_deliver_pending_operations",
+        pending: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_pending_operations",
         /// By consumer, for all its workers: operations that are not done and not in parked queues, for autoscalers; absent while that is not known
-        pending_unparked: Family<Labels<1>, Gauge> = "raftlog_deliver_pending_unparked",
+        pending_unparked: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_pending_unparked",
         /// By consumer, for all its workers: the age of the oldest operation that is not done; 0 if there is none, and absent while that is not known
-        oldest_age: Family<Labels<1>, Gauge> = "raftlog_deliver_oldest_pending_age_seconds",
+        oldest_age: Family<PushMetricLabels<1>, Gauge> = "raftlog_deliver_oldest_pending_age_seconds",
         /// By consumer, for all its workers: open queues, by state `leased`, `waiting` or `parked`; absent while that is not known
-        queues: Family<Labels<2>, Gauge> = "raftlog_deliver_queues",
+        queues: Family<PushMetricLabels<2>, Gauge> = "raftlog_deliver_queues",
     }
 }
 
-impl Metrics {
+impl PushWorkerMetrics {
     /// Sets the gauges. A figure that is not known is absent, because an autoscaler would believe a 0.
-    pub(crate) fn show(&self, status: &DeliverStatus) {
+    pub(crate) fn update_gauges(&self, status: &DeliverStatus) {
         self.ready.set(status.problem.is_none().into());
         self.down.set((status.endpoint == EndpointState::Down).into());
         let figures = status.figures.as_ref();
@@ -63,7 +63,11 @@ impl Metrics {
     }
 }
 
-fn set<const N: usize>(family: &Family<Labels<N>, Gauge>, labels: &Labels<N>, value: Option<u64>) {
+fn set<const N: usize>(
+    family: &Family<PushMetricLabels<N>, Gauge>,
+    labels: &PushMetricLabels<N>,
+    value: Option<u64>,
+) {
     if let Some(value) = value {
         family
             .get_or_create(labels)

@@ -17,31 +17,31 @@ use raftlog_telemetry::lines::Lines;
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
-use crate::leases::Next;
-use crate::metrics::Metrics;
+use crate::leases::FailedAttemptAction;
+use crate::metrics::PushWorkerMetrics;
 
 /// The log has at most one line in this time about attempts that will be repeated.
 const FAILURES_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a worker. It lasts across calls of [`run`](crate::run).
 #[derive(Debug)]
-pub struct Monitor {
-    state: Mutex<State>,
-    pub(crate) metrics: Metrics,
+pub struct PushWorkerMonitor {
+    state: Mutex<PushMonitorState>,
+    pub(crate) metrics: PushWorkerMetrics,
     registry: Registry,
 }
 
 #[derive(Debug)]
-struct State {
+struct PushMonitorState {
     /// Without the counters, which are metrics.
     status: DeliverStatus,
     failure_logged: Option<Instant>,
 }
 
-impl Monitor {
+impl PushWorkerMonitor {
     /// For the consumer with this name. The metrics include those of the log's `lines`.
     pub fn new(consumer: &str, lines: &Lines) -> Self {
-        let metrics = Metrics::default();
+        let metrics = PushWorkerMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
         lines.register(&mut registry);
@@ -55,7 +55,7 @@ impl Monitor {
             ..DeliverStatus::default()
         };
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(PushMonitorState {
                 status,
                 failure_logged: None,
             }),
@@ -75,11 +75,11 @@ impl Monitor {
 
     /// A call to the cluster has failed.
     pub fn failed(&self, error: &Error) {
-        self.problem(reason_of(error), error.to_string());
+        self.report_problem(reason_of(error), error.to_string());
     }
 
     /// The worker cannot work, and will try again. The log gets a line only for a new reason.
-    pub fn problem(&self, reason: DeliverReason, message: String) {
+    pub fn report_problem(&self, reason: DeliverReason, message: String) {
         let status = &mut self.state().status;
         if status.problem.as_ref().is_none_or(|known| known.reason != reason) {
             warn!("{message}; trying again");
@@ -90,19 +90,19 @@ impl Monitor {
 
     pub(crate) fn declared(&self, consumer: Consumer, endpoint: &impl Display) {
         let name = consumer.name.clone();
-        if self.describe(consumer) {
+        if self.update_consumer(consumer) {
             info!("delivering the operations of consumer {name} to {endpoint}");
         }
     }
 
     pub(crate) fn observed(&self, consumer: Consumer) {
-        if self.describe(consumer) {
+        if self.update_consumer(consumer) {
             info!("the cluster answers again");
         }
     }
 
     /// Takes the leader's description of the consumer. Returns whether that ends a problem.
-    fn describe(&self, consumer: Consumer) -> bool {
+    fn update_consumer(&self, consumer: Consumer) -> bool {
         let observed = ObservedConsumer {
             consumer,
             parked: Vec::new(),
@@ -134,7 +134,7 @@ impl Monitor {
         status.problem.take().is_some()
     }
 
-    pub(crate) fn endpoint_is(&self, endpoint: EndpointState) {
+    pub(crate) fn set_endpoint_state(&self, endpoint: EndpointState) {
         match (
             std::mem::replace(&mut self.state().status.endpoint, endpoint),
             endpoint,
@@ -147,20 +147,20 @@ impl Monitor {
         }
     }
 
-    /// Why a queue gets no request, for the cluster. It does not quote the endpoint, whose answer was about another queue.
-    pub(crate) fn obstacle(&self) -> String {
+    /// Why a queue gets no request, for the cluster. It does not quote the endpoint, whose response was about another queue.
+    pub(crate) fn blocked_reason(&self) -> String {
         let state = self.state();
         let failure = state.status.last_failure.as_deref().unwrap_or("it fails");
         format!("the endpoint is down: {failure}")
     }
 
     /// `index` is the first operation of the attempt.
-    pub(crate) fn attempt_failed(&self, index: u64, failed: &Failed, next: Next) {
+    pub(crate) fn attempt_failed(&self, index: u64, failed: &Failed, next: FailedAttemptAction) {
         self.metrics.failures.inc();
         let mut state = self.state();
         let why = &failed.why;
         state.status.last_failure = Some(failed.unquoted().to_owned());
-        if next == Next::Park {
+        if next == FailedAttemptAction::Park {
             let name = &state.status.consumer;
             warn!(
                 index,
@@ -175,12 +175,12 @@ impl Monitor {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PushMonitorState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Probe for Monitor {
+impl Probe for PushWorkerMonitor {
     fn ready(&self) -> ProbeResult {
         let problem = self.current().problem;
         ProbeResult {
@@ -198,11 +198,11 @@ impl Probe for Monitor {
     }
 
     fn refresh_metrics(&self) {
-        self.metrics.show(&self.current());
+        self.metrics.update_gauges(&self.current());
     }
 }
 
-/// The reason that the status gives for an error. `Unreachable` stands for every failure that passes by itself.
+/// The reason that the status gives for an error. `UnreachablePeer` stands for every transient failure.
 pub(crate) fn reason_of(error: &Error) -> DeliverReason {
     match error {
         Error::Invalid(_) => DeliverReason::InvalidSettings,
@@ -226,14 +226,18 @@ pub(crate) fn reason_of(error: &Error) -> DeliverReason {
 mod tests {
     use super::*;
 
-    fn monitor() -> Monitor {
-        Monitor::new("a", &Lines::to(std::io::sink()).unwrap())
+    fn monitor() -> PushWorkerMonitor {
+        PushWorkerMonitor::new("a", &Lines::to(std::io::sink()).unwrap())
     }
 
     #[test]
     fn the_status_does_not_quote_the_endpoint_and_a_later_reason_can_be_read() {
         let monitor = monitor();
-        monitor.attempt_failed(7, &Failed::never("422").quoting("ann is unknown"), Next::Park);
+        monitor.attempt_failed(
+            7,
+            &Failed::never("422").quoting("ann is unknown"),
+            FailedAttemptAction::Park,
+        );
         let mut json = monitor.status();
         assert_eq!(
             (&json["last_failure"], &json["problem"]["reason"]),

@@ -11,7 +11,7 @@ use raftlog_health::DeliverReason;
 use raftlog_net::listener::Connections;
 use raftlog_process::signals::Signals;
 use raftlog_proto::reason;
-use raftlog_push::{Monitor, Settings, is_temporary};
+use raftlog_push::{PushWorkerConfig, PushWorkerMonitor, is_temporary};
 use raftlog_telemetry::http;
 use tokio::{sync::watch, time::sleep};
 
@@ -59,7 +59,10 @@ async fn serve(
         .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let progress = Progress::start(common.output)?;
     arguments.declaration.warn_of_wildcards();
-    let monitor = Arc::new(Monitor::new(&arguments.declaration.name, progress.lines()));
+    let monitor = Arc::new(PushWorkerMonitor::new(
+        &arguments.declaration.name,
+        progress.lines(),
+    ));
     if let Some(address) = arguments.http_listen {
         let listener = http::bind("--http-listen", address).map_err(Failure::failed)?;
         let listener = Connections::new(CONNECTIONS_MAX).bound("http", listener);
@@ -91,10 +94,10 @@ async fn work(
     arguments: &DeliverArgs,
     endpoint: &impl Endpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
-    monitor: &Arc<Monitor>,
+    monitor: &Arc<PushWorkerMonitor>,
     is_stopping: &watch::Sender<bool>,
 ) -> Result<(), Failure> {
-    let settings = Settings {
+    let settings = PushWorkerConfig {
         declaration: arguments.request(),
         parallel: arguments.parallel.into(),
         batch: arguments.batch.map(usize::from),
@@ -106,7 +109,7 @@ async fn work(
         let checked = check_files().await.map_err(Failure::usage);
         match checked.and_then(|()| common.client_within(CALL_TIMEOUT)) {
             Err(Failure::Exit { message, .. }) if keeps_trying => {
-                monitor.problem(DeliverReason::InvalidFile, message);
+                monitor.report_problem(DeliverReason::InvalidFile, message);
             }
             Err(failure) => return Err(failure),
             Ok(client) => {

@@ -8,7 +8,7 @@ use std::{
 
 use indicatif::ProgressBar;
 use raftlog_health::{DeliverStatus, EndpointState, words};
-use raftlog_push::Monitor;
+use raftlog_push::PushWorkerMonitor;
 use raftlog_telemetry::{
     lines::Lines,
     logging::{self, LogFormat, Logging},
@@ -49,7 +49,7 @@ impl Progress {
         self.logging.lines()
     }
 
-    pub(super) async fn show(&self, monitor: &Monitor) -> Infallible {
+    pub(super) async fn show(&self, monitor: &PushWorkerMonitor) -> Infallible {
         if self.bar.is_hidden() {
             return std::future::pending().await;
         }
