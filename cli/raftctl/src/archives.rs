@@ -9,11 +9,11 @@ use raftlog_archive::{
 };
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 // These flags and their variables are checked when the bucket is opened, so that a service reports a mistake in its status.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct BucketArgs {
+pub(crate) struct BucketFlags {
     /// URL of the store, if it is not that of AWS, Google or Azure. Credentials come from the variables AWS_*, GOOGLE_* or AZURE_*
     #[arg(long, global = true, value_name = "URL")]
     endpoint: Option<String>,
@@ -33,8 +33,8 @@ pub(crate) struct BucketArgs {
     sse_kms_key_id: Option<String>,
 }
 
-impl From<BucketArgs> for BucketOptions {
-    fn from(flags: BucketArgs) -> Self {
+impl From<BucketFlags> for BucketOptions {
+    fn from(flags: BucketFlags) -> Self {
         Self {
             endpoint: flags.endpoint,
             metadata_credentials: flags.metadata_credentials,
@@ -49,7 +49,7 @@ pub(crate) fn open(
     location: &ArchiveLocation,
     if_missing: MissingDirectoryPolicy,
     options: &BucketOptions,
-) -> Result<ArchiveStore, Failure> {
+) -> Result<ArchiveStore, CliError> {
     match location {
         ArchiveLocation::Directory(path) => Ok(open_directory(path, if_missing)?),
         ArchiveLocation::Bucket(location) => Ok(open_bucket(
@@ -65,7 +65,7 @@ pub(crate) fn print_warning(warning: &str) {
     print_to_stderr(JournalPriority::Warning, &format!("raftctl: warning: {warning}"));
 }
 
-impl From<ArchiveError> for Failure {
+impl From<ArchiveError> for CliError {
     fn from(error: ArchiveError) -> Self {
         Self::failed(error)
     }

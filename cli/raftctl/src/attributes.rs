@@ -9,18 +9,18 @@ use crate::text;
 
 /// Empty fields are present, except for `erased`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Attributes {
+pub(crate) struct OperationAttributesView {
     pub(crate) subject: String,
     pub(crate) headers: BTreeMap<String, String>,
     /// `None` for operations from before feature level 3.
     pub(crate) time: Option<String>,
     pub(crate) submitter: String,
-    /// The operation is a stub.
+    /// The operation is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     erased: bool,
 }
 
-impl Attributes {
+impl OperationAttributesView {
     pub(crate) fn of(operation: &LoggedOperation) -> Self {
         Self {
             subject: operation.subject.clone(),

@@ -14,7 +14,7 @@ pub(crate) fn is_part_of_demo() -> bool {
 
 /// The binaries that are linked into raftctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Binary {
+pub(crate) enum LinkedBinary {
     Raftctl,
     /// raftctl as a plugin of kubectl.
     KubectlRaft,
@@ -22,7 +22,7 @@ pub(crate) enum Binary {
     RaftReplicator,
 }
 
-impl Binary {
+impl LinkedBinary {
     /// Selects by the file name in the first argument; `raftctl` for any other name.
     pub(crate) fn called_as(name: &OsStr) -> Self {
         match Path::new(name).file_name().and_then(OsStr::to_str) {
@@ -74,24 +74,24 @@ mod tests {
     #[test]
     fn binary_is_selected_by_name() {
         for (name, expected) in [
-            ("raftctl", Binary::Raftctl),
-            ("/usr/local/bin/raftctl", Binary::Raftctl),
-            ("/usr/local/bin/kubectl-raft", Binary::KubectlRaft),
-            ("raft-node", Binary::RaftNode),
-            ("./raft-node", Binary::RaftNode),
-            ("/bin/raft-replicator", Binary::RaftReplicator),
-            ("raft-node-2", Binary::Raftctl),
-            ("", Binary::Raftctl),
+            ("raftctl", LinkedBinary::Raftctl),
+            ("/usr/local/bin/raftctl", LinkedBinary::Raftctl),
+            ("/usr/local/bin/kubectl-raft", LinkedBinary::KubectlRaft),
+            ("raft-node", LinkedBinary::RaftNode),
+            ("./raft-node", LinkedBinary::RaftNode),
+            ("/bin/raft-replicator", LinkedBinary::RaftReplicator),
+            ("raft-node-2", LinkedBinary::Raftctl),
+            ("", LinkedBinary::Raftctl),
         ] {
-            assert_eq!(Binary::called_as(OsStr::new(name)), expected, "{name}");
+            assert_eq!(LinkedBinary::called_as(OsStr::new(name)), expected, "{name}");
         }
         for binary in [
-            Binary::Raftctl,
-            Binary::KubectlRaft,
-            Binary::RaftNode,
-            Binary::RaftReplicator,
+            LinkedBinary::Raftctl,
+            LinkedBinary::KubectlRaft,
+            LinkedBinary::RaftNode,
+            LinkedBinary::RaftReplicator,
         ] {
-            assert_eq!(Binary::called_as(OsStr::new(binary.name())), binary);
+            assert_eq!(LinkedBinary::called_as(OsStr::new(binary.name())), binary);
         }
     }
 }

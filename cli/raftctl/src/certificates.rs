@@ -12,25 +12,25 @@ use anyhow::{anyhow, bail};
 use raftlog_tls::ca::{Ca, Pair, Purpose};
 
 /// The CA of members, and of servers for clients.
-pub(crate) const PEERS: &str = "peer-ca";
+pub(crate) const PEER_CA: &str = "peer-ca";
 /// The CA of clients.
-pub(crate) const CLIENTS: &str = "client-ca";
+pub(crate) const CLIENT_CA: &str = "client-ca";
 /// Names of this host, which certificates of members and servers contain, for tools that run on the same host.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Everybody may read a certificate.
-const PUBLIC: u32 = 0o644;
+const CERTIFICATE_MODE: u32 = 0o644;
 /// Only the owner may read a private key.
-const PRIVATE: u32 = 0o600;
+const KEY_MODE: u32 = 0o600;
 
 /// A directory with certificates. Errors are one line for the user.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Directory<'a> {
+pub(crate) struct CertificateDirectory<'a> {
     pub(crate) path: &'a Path,
     /// Whether existing files may be replaced.
     pub(crate) replaces: bool,
 }
 
-impl Directory<'_> {
+impl CertificateDirectory<'_> {
     pub(crate) fn certificate(&self, name: &str) -> PathBuf {
         self.file(name, "crt")
     }
@@ -98,8 +98,8 @@ impl Directory<'_> {
         let certificate = self.certificate(name);
         let key = self.key(name);
         for (file, text, mode) in [
-            (key, &pair.key, PRIVATE),
-            (certificate, &pair.certificate, PUBLIC),
+            (key, &pair.key, KEY_MODE),
+            (certificate, &pair.certificate, CERTIFICATE_MODE),
         ] {
             self.write_file(&file, text, mode)
                 .map_err(|error| anyhow!("cannot write {}: {error}", file.display()))?;
@@ -125,13 +125,13 @@ impl Directory<'_> {
 
 /// The names in the certificate of a member or a server.
 pub(crate) fn names(name: &str, hosts: &[String]) -> Vec<String> {
-    let all = std::iter::once(name).chain(LOCAL);
+    let all = std::iter::once(name).chain(LOCAL_NAMES);
     let all = all.chain(hosts.iter().map(String::as_str));
     all.map(str::to_owned).collect()
 }
 
 /// The path as a word of a shell command.
-pub(crate) fn shell(path: &Path) -> String {
+pub(crate) fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./+=:@%".contains(&byte);
     if text.bytes().all(is_plain) {
@@ -153,7 +153,7 @@ mod tests {
             ("it's", r"'it'\''s'"),
             ("$(x)", "'$(x)'"),
         ] {
-            assert_eq!(shell(Path::new(path)), expected);
+            assert_eq!(shell_quote(Path::new(path)), expected);
         }
     }
 }

@@ -12,7 +12,7 @@ use raftlog_client::{
 use raftlog_health::{NoStatus, Observation, Silence};
 use raftlog_proto::v1::{Member, NodeStatus};
 
-use crate::common::Origin;
+use crate::common::EndpointOrigin;
 
 /// The feature level with subjects and `Append`. Nodes that support it also serve the logs of their replicators.
 pub(crate) const EVENT_STORE_LEVEL: u32 = 3;
@@ -32,22 +32,22 @@ type EndpointStatus = (Endpoint, Result<NodeStatus, NoStatus>);
 
 /// Requests the status of all endpoints, and then of the members that they list. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
-pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) -> Vec<Observation> {
-    let mut answers = request(client, client.endpoints(), timeout).await;
-    let others = other_members(&answers);
-    if origin != Origin::Chosen && has_cluster(&answers) {
+pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: EndpointOrigin) -> Vec<Observation> {
+    let mut responses = request(client, client.endpoints(), timeout).await;
+    let others = other_members(&responses);
+    if origin != EndpointOrigin::Chosen && has_cluster(&responses) {
         let is_member = |endpoint: &Endpoint| {
             others
                 .iter()
                 .any(|member| member.client_address == endpoint.as_str())
         };
-        answers.retain(|(endpoint, status)| status.is_ok() || is_member(endpoint));
+        responses.retain(|(endpoint, status)| status.is_ok() || is_member(endpoint));
     }
     // An endpoint that leads to a member with another number, as a port-forward may, says nothing about the member that advertises it.
     let is_asked = |address: &Endpoint, member: &Member| {
         let is_another = |status: &NodeStatus| status.cluster_id != 0 && status.node != member.node;
-        let mut answers = answers.iter();
-        answers.any(|(endpoint, status)| endpoint == address && !status.as_ref().is_ok_and(is_another))
+        let mut responses = responses.iter();
+        responses.any(|(endpoint, status)| endpoint == address && !status.as_ref().is_ok_and(is_another))
     };
     let mut members: Vec<(Endpoint, Member)> = Vec::new();
     for member in &others {
@@ -58,7 +58,7 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) ->
         }
     }
     let endpoints = members.iter().map(|(address, _)| address.clone());
-    let found = if origin == Origin::Forwarded {
+    let found = if origin == EndpointOrigin::Forwarded {
         let silent = |endpoint| {
             (
                 endpoint,
@@ -69,17 +69,23 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) ->
     } else {
         request(client, endpoints.collect(), timeout).await
     };
-    let given = answers.into_iter().map(|answer| given_view(answer, &others));
+    let given = responses
+        .into_iter()
+        .map(|response| given_view(response, &others));
     let found = found.into_iter().zip(members);
-    let views = given.chain(found.map(|(answer, (_, member))| found_view(answer, &member)));
+    let views = given.chain(found.map(|(response, (_, member))| found_view(response, &member)));
     match origin {
-        Origin::Chosen => views.collect(),
-        Origin::Default | Origin::Forwarded => distinct(views.collect()),
+        EndpointOrigin::Chosen => views.collect(),
+        EndpointOrigin::Default | EndpointOrigin::Forwarded => distinct(views.collect()),
     }
 }
 
 /// Like [`fetch`], for commands that count nodes: a node appears once, even if the user gives several of its addresses.
-pub(crate) async fn fetch_distinct(client: &Client, timeout: Duration, origin: Origin) -> Vec<Observation> {
+pub(crate) async fn fetch_distinct(
+    client: &Client,
+    timeout: Duration,
+    origin: EndpointOrigin,
+) -> Vec<Observation> {
     distinct(fetch(client, timeout, origin).await)
 }
 
@@ -94,8 +100,8 @@ pub(crate) fn distinct(mut nodes: Vec<Observation>) -> Vec<Observation> {
 
 /// Requests the status of all endpoints.
 pub(crate) async fn fetch_given(client: &Client, timeout: Duration) -> Vec<Observation> {
-    let answers = request(client, client.endpoints(), timeout).await;
-    answers.into_iter().map(observation).collect()
+    let responses = request(client, client.endpoints(), timeout).await;
+    responses.into_iter().map(observation).collect()
 }
 
 /// Whether all endpoints are ready at their highest feature level. Asks for that level if the cluster did not start with it, as with the
@@ -110,7 +116,7 @@ pub(crate) async fn offer_all_features(client: &Client, timeout: Duration) -> bo
     if all(|view| view.feature_level >= view.feature_level_max) {
         return true;
     }
-    // The leader refuses until all members answer. The error is ignored, because the caller asks again.
+    // The leader rejects the request until all members respond. The error is ignored, because the caller retries.
     let _ = client.raise_feature_level().await;
     false
 }
@@ -127,24 +133,24 @@ async fn request(client: &Client, endpoints: Vec<Endpoint>, timeout: Duration) -
             })
         })
         .collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for task in requests {
         match task.await {
-            Ok(answer) => answers.push(answer),
+            Ok(response) => responses.push(response),
             Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
         }
     }
-    answers
+    responses
 }
 
-fn has_cluster(answers: &[EndpointStatus]) -> bool {
-    let mut statuses = answers.iter().filter_map(|(_, status)| status.as_ref().ok());
+fn has_cluster(responses: &[EndpointStatus]) -> bool {
+    let mut statuses = responses.iter().filter_map(|(_, status)| status.as_ref().ok());
     statuses.any(|status| status.cluster_id != 0)
 }
 
-/// The members that the latest configuration of each cluster lists, without those that have answered.
-fn other_members(answers: &[EndpointStatus]) -> Vec<Member> {
-    let statuses = || answers.iter().filter_map(|(_, status)| status.as_ref().ok());
+/// The members that the latest configuration of each cluster lists, without those that have responded.
+fn other_members(responses: &[EndpointStatus]) -> Vec<Member> {
+    let statuses = || responses.iter().filter_map(|(_, status)| status.as_ref().ok());
     let mut latest = BTreeMap::new();
     for status in statuses() {
         if let Some(configuration) = &status.configuration {
@@ -161,15 +167,15 @@ fn other_members(answers: &[EndpointStatus]) -> Vec<Member> {
     members.filter(|member| !has_answered(member)).cloned().collect()
 }
 
-/// The view of an endpoint. If it does not answer, the other members may know its node number.
-fn given_view(answer: EndpointStatus, silent: &[Member]) -> Observation {
-    let (endpoint, status) = &answer;
+/// The view of an endpoint. If it does not respond, the other members may know its node number.
+fn given_view(response: EndpointStatus, silent: &[Member]) -> Observation {
+    let (endpoint, status) = &response;
     let member = silent
         .iter()
         .find(|member| status.is_err() && member.client_address == endpoint.as_str());
     Observation {
         unreachable_node: member.map(|member| member.node),
-        ..observation(answer)
+        ..observation(response)
     }
 }
 
@@ -240,16 +246,16 @@ mod tests {
             };
             (Endpoint::parse("a:1").unwrap(), Ok(status))
         };
-        let refused = || {
+        let rejected = || {
             (
                 Endpoint::parse("b:1").unwrap(),
                 Err(NoStatus::new(Silence::Failed, "no")),
             )
         };
-        for (answers, expected) in [
+        for (responses, expected) in [
             (vec![], vec![]),
-            (vec![refused()], vec![]),
-            (vec![status(1, 7, 4, &[1, 2, 3]), refused()], vec![2, 3]),
+            (vec![rejected()], vec![]),
+            (vec![status(1, 7, 4, &[1, 2, 3]), rejected()], vec![2, 3]),
             (
                 vec![status(1, 7, 4, &[1, 2, 3]), status(2, 7, 9, &[1, 2, 4])],
                 vec![4],
@@ -259,14 +265,14 @@ mod tests {
                 vec![2, 6],
             ),
         ] {
-            let found: Vec<u64> = other_members(&answers)
+            let found: Vec<u64> = other_members(&responses)
                 .iter()
                 .map(|member| member.member_id)
                 .collect();
             assert_eq!(found, expected);
         }
-        let (endpoint, answer) = status(1, 7, 4, &[1, 2]);
-        let view = found_view((endpoint, answer), &member(2));
+        let (endpoint, response) = status(1, 7, 4, &[1, 2]);
+        let view = found_view((endpoint, response), &member(2));
         assert_eq!(
             (view.status, view.unreachable_member),
             (None, Some(member(2))),

@@ -5,14 +5,14 @@ use std::{net::SocketAddr, ops::Deref, time::Duration};
 use raftlog_client::{Client, Credentials, Endpoint, OperationLog, Options};
 use raftlog_net::address;
 
-use crate::{failure::Failure, output::Format};
+use crate::{failure::CliError, output::OutputFormat};
 
 /// Client port of the first node of a demo.
 const FIRST_PORT: u16 = 5001;
 
 /// The origin of the endpoints of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum EndpointOrigin {
     /// The user has chosen them.
     Chosen,
     /// The default ports of this host. Some may be unused, and several may belong to the same node.
@@ -23,25 +23,25 @@ pub(crate) enum Origin {
 
 /// The cluster of a command, and the format of its output.
 #[derive(Clone, Debug)]
-pub(crate) struct Common {
-    pub(crate) endpoints: Endpoints,
-    pub(crate) origin: Origin,
+pub(crate) struct CommandContext {
+    pub(crate) endpoints: EndpointList,
+    pub(crate) origin: EndpointOrigin,
     /// `None` if the nodes have to report them.
-    pub(crate) replicators: Option<Endpoints>,
+    pub(crate) replicators: Option<EndpointList>,
     pub(crate) credentials: Credentials,
     /// These credentials are not expected to have the permission read, so a command leaves out calls that it can do without.
     pub(crate) lacks_read: bool,
-    pub(crate) output: Format,
+    pub(crate) output: OutputFormat,
     /// The name under which the cluster is saved, if any.
     pub(crate) name: Option<String>,
 }
 
-impl Common {
+impl CommandContext {
     /// A cluster on this host, as `raftctl demo` starts it.
-    pub(crate) fn on_localhost(output: Format) -> Result<Self, Failure> {
+    pub(crate) fn on_localhost(output: OutputFormat) -> Result<Self, CliError> {
         Ok(Self {
-            endpoints: Endpoints::on_localhost(FIRST_PORT).map_err(Failure::usage)?,
-            origin: Origin::Default,
+            endpoints: EndpointList::on_localhost(FIRST_PORT).map_err(CliError::usage)?,
+            origin: EndpointOrigin::Default,
             replicators: None,
             credentials: Credentials::default(),
             lacks_read: false,
@@ -50,12 +50,12 @@ impl Common {
         })
     }
 
-    pub(crate) fn client(&self, options: Options) -> Result<Client, Failure> {
+    pub(crate) fn client(&self, options: Options) -> Result<Client, CliError> {
         self.client_of(self.endpoints.to_vec(), options)
     }
 
     /// A client with the default options, but for their time limit.
-    pub(crate) fn client_within(&self, timeout: Duration) -> Result<Client, Failure> {
+    pub(crate) fn client_with_timeout(&self, timeout: Duration) -> Result<Client, CliError> {
         self.client(Options {
             timeout,
             ..Options::default()
@@ -63,9 +63,9 @@ impl Common {
     }
 
     /// A client of these nodes.
-    pub(crate) fn client_of(&self, nodes: Vec<Endpoint>, options: Options) -> Result<Client, Failure> {
+    pub(crate) fn client_of(&self, nodes: Vec<Endpoint>, options: Options) -> Result<Client, CliError> {
         let options = Options {
-            follow_leader: options.follow_leader && self.origin != Origin::Forwarded,
+            follow_leader: options.follow_leader && self.origin != EndpointOrigin::Forwarded,
             ..options
         };
         Ok(Client::with_credentials(
@@ -80,7 +80,7 @@ impl Common {
         &self,
         replicators: Vec<Endpoint>,
         options: Options,
-    ) -> Result<OperationLog, Failure> {
+    ) -> Result<OperationLog, CliError> {
         let credentials = self.for_all_connections();
         Ok(OperationLog::with_credentials(replicators, options, credentials)?)
     }
@@ -98,9 +98,9 @@ impl Common {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
+pub(crate) struct EndpointList(pub(crate) Vec<Endpoint>);
 
-impl Endpoints {
+impl EndpointList {
     /// Parses a comma-separated list; `PORT` is the default port.
     pub(crate) fn parse<const PORT: u16>(text: &str) -> anyhow::Result<Self> {
         let items: Vec<String> = text.split(',').map(|item| with_port(item, PORT)).collect();
@@ -118,7 +118,7 @@ impl Endpoints {
     }
 }
 
-impl Deref for Endpoints {
+impl Deref for EndpointList {
     type Target = [Endpoint];
 
     fn deref(&self) -> &[Endpoint] {
@@ -157,12 +157,12 @@ mod tests {
             ("a:1..2,", &["a:1", "a:2"]),
             ("https://a,https://b:7/", &["a:5001", "b:7"]),
         ] {
-            let parsed = Endpoints::parse::<5001>(text).unwrap();
+            let parsed = EndpointList::parse::<5001>(text).unwrap();
             let parsed: Vec<&str> = parsed.iter().map(Endpoint::as_str).collect();
             assert_eq!(parsed, expected, "{text}");
         }
         for text in ["", "5001", "::1", "a:", "not an address"] {
-            assert!(Endpoints::parse::<5001>(text).is_err(), "{text}");
+            assert!(EndpointList::parse::<5001>(text).is_err(), "{text}");
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use raftlog_server::confirm::{Confirmation, confirm};
 
-use crate::{failure::Failure, output::Format};
+use crate::{failure::CliError, output::OutputFormat};
 
 /// Lets `explain` print the consequences, and fails unless the user then agrees. `unchanged` begins each error message.
-pub(crate) fn ask(
-    format: Format,
+pub(crate) fn prompt(
+    format: OutputFormat,
     unchanged: &str,
-    explain: impl FnOnce() -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let failed = |why: &str| Failure::failed(format!("{unchanged}: {why}"));
-    if format != Format::Table {
+    explain: impl FnOnce() -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let failed = |why: &str| CliError::failed(format!("{unchanged}: {why}"));
+    if format != OutputFormat::Table {
         return Err(failed(
             "give --yes to confirm, or --dry-run to see what would be lost",
         ));

@@ -1,4 +1,4 @@
-//! Says in lines of text what holds a consumer up. Subjects, errors and the names of workers are text of users, and are escaped.
+//! Describes in lines of text what blocks a consumer. Subjects, errors and the names of workers are text of users, and are escaped.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use crate::{
     text::{count, printable},
 };
 
-/// [`obstacles`], and the longest lease if its worker has had to extend it.
+/// [`blockers`], and the longest lease if its worker has had to extend it.
 pub(crate) fn lines(observed: &ObservedConsumer) -> Vec<String> {
     let settings = observed.consumer.settings.as_ref();
     let timeout = settings.and_then(|settings| settings.lease_timeout_milliseconds);
     let timeout = Duration::from_millis(timeout.unwrap_or_default());
     let is_long = |queue: &&Queue| lease_age(observed, queue) > timeout;
     let long = longest_leased(observed).filter(is_long);
-    let mut lines = obstacles(observed);
+    let mut lines = blockers(observed);
     lines.extend(long.map(|queue| format!("leased at {}", lease(observed, queue))));
     lines
 }
 
 /// The oldest failing queue, the number of the others, and the entries of the filter that no worker has.
-pub(crate) fn obstacles(observed: &ObservedConsumer) -> Vec<String> {
+pub(crate) fn blockers(observed: &ObservedConsumer) -> Vec<String> {
     let Some(causes) = &observed.consumer.causes else {
         return Vec::new();
     };

@@ -1,4 +1,4 @@
-//! Asks the leader for the consumers, and describes them in the same way for `consumer show`, `health`, `explain` and the live page.
+//! Asks the leader for the consumers, and describes them in the same way for `consumer show`, `health`, `explain` and the web UI.
 
 use std::time::Duration;
 
@@ -9,53 +9,53 @@ use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
 use tokio::task::JoinSet;
 
-use crate::{common::Common, consumer_causes, text::count};
+use crate::{common::CommandContext, consumer_causes, text::count};
 
 /// Number of parked queues that are shown with each consumer.
 const PARKED_SHOWN_MAX: u32 = 3;
 
 /// The consumers that a caller asks for.
 #[derive(Clone, Copy)]
-pub(crate) enum Wanted<'a> {
+pub(crate) enum ConsumerSelection<'a> {
     All,
-    /// Those whose filter has this subject, each with its progress.
+    /// The consumers whose filter has this subject, each with its progress.
     OfSubject(&'a str),
 }
 
 /// The consumers of the cluster with these nodes.
 pub(crate) async fn check(
-    common: &Common,
+    common: &CommandContext,
     nodes: &[Observation],
-    wanted: Wanted<'_>,
+    wanted: ConsumerSelection<'_>,
     timeout: Duration,
 ) -> ConsumersView {
     match ConsumersView::without_asking(&Situation::new(nodes)) {
         Some(known) => known,
-        // A refused call would be a line in the audit log.
+        // A rejected call would be a line in the audit log.
         None if common.lacks_read => ConsumersView::Unchecked(
             "that needs the permission read; `raftctl consumer list` shows them".to_owned(),
         ),
-        None => ask(common, nodes, wanted, timeout)
+        None => fetch(common, nodes, wanted, timeout)
             .await
             .unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string())),
     }
 }
 
-/// Asks through the nodes that have answered, the leader first: one that hangs would use up the time.
-pub(crate) async fn ask(
-    common: &Common,
+/// Sends the request through the nodes that have responded, the leader first: a node that hangs would use up the timeout.
+pub(crate) async fn fetch(
+    common: &CommandContext,
     nodes: &[Observation],
-    wanted: Wanted<'_>,
+    wanted: ConsumerSelection<'_>,
     timeout: Duration,
 ) -> Result<ConsumersView, Error> {
-    let situation = Situation::new(nodes);
+    let health = Situation::new(nodes);
     let is_member = |node: &&Observation| {
         node.status
             .as_ref()
-            .is_some_and(|view| situation.members.contains(&view))
+            .is_some_and(|view| health.members.contains(&view))
     };
     let mut answering: Vec<&Observation> = nodes.iter().filter(is_member).collect();
-    answering.sort_by_key(|node| node.number() != situation.leader);
+    answering.sort_by_key(|node| node.number() != health.leader);
     let endpoints = answering
         .iter()
         .filter_map(|node| Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok());
@@ -68,10 +68,13 @@ pub(crate) async fn ask(
 }
 
 /// The consumers by name, with their oldest parked queues.
-pub(crate) async fn list(client: &Client, wanted: Wanted<'_>) -> Result<Vec<ObservedConsumer>, Error> {
+pub(crate) async fn list(
+    client: &Client,
+    wanted: ConsumerSelection<'_>,
+) -> Result<Vec<ObservedConsumer>, Error> {
     let listed = match wanted {
-        Wanted::All => client.list_consumers().await?,
-        Wanted::OfSubject(subject) => client.consumers_of_subject(subject).await?,
+        ConsumerSelection::All => client.list_consumers().await?,
+        ConsumerSelection::OfSubject(subject) => client.consumers_of_subject(subject).await?,
     };
     let mut calls = JoinSet::new();
     for consumer in listed {
@@ -131,7 +134,7 @@ pub(crate) fn parked_lines(observed: &ObservedConsumer) -> Vec<String> {
 
 /// A consumer in the JSON of `health` and `explain`: the object of the HTTP API, and what follows from it.
 #[derive(Serialize)]
-struct Report<'a> {
+struct ConsumerHealthReport<'a> {
     #[serde(flatten)]
     consumer: ConsumerJson<'a>,
     /// `None` while the leader has served it too briefly to tell.
@@ -142,7 +145,7 @@ struct Report<'a> {
     problems: Vec<Problem>,
 }
 
-impl<'a> Report<'a> {
+impl<'a> ConsumerHealthReport<'a> {
     fn of(observed: &'a ObservedConsumer) -> Self {
         Self {
             consumer: ConsumerJson(&observed.consumer),
@@ -160,7 +163,7 @@ impl<'a> Report<'a> {
 /// Writes a list, or null if the consumers were not checked.
 pub(crate) fn serialize<S: Serializer>(consumers: &ConsumersView, serializer: S) -> Result<S::Ok, S::Error> {
     match consumers.checked() {
-        Some(all) => serializer.collect_seq(all.iter().map(Report::of)),
+        Some(all) => serializer.collect_seq(all.iter().map(ConsumerHealthReport::of)),
         None => serializer.serialize_none(),
     }
 }

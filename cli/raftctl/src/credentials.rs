@@ -12,7 +12,7 @@ use raftlog_client::Credentials;
 use raftlog_tls::{Mode, Names};
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// The name that the certificates of all members have in common on Kubernetes.
 const LOCAL: &str = "localhost";
@@ -116,7 +116,7 @@ impl CredentialFlags {
     }
 
     /// The credentials of a command. Without flags, those of the node in whose container it runs, if any.
-    pub(crate) fn credentials(self) -> Result<Credentials, Failure> {
+    pub(crate) fn credentials(self) -> Result<Credentials, CliError> {
         if self.is_empty() {
             return Ok(of_node(|name| env::var_os(name)).unwrap_or_default());
         }
@@ -140,8 +140,8 @@ impl CredentialFlags {
     }
 }
 
-fn incomplete(given: &str, missing: &str) -> Failure {
-    Failure::usage(format!(
+fn incomplete(given: &str, missing: &str) -> CliError {
+    CliError::usage(format!(
         "{given} is given without {missing}: give both, a certificate and its key"
     ))
 }
@@ -153,11 +153,11 @@ fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
     let certificate = file("RAFT_TLS_CERT")?;
     let key = file("RAFT_TLS_KEY")?;
     let mode = |name| Mode::from_str(variable(name)?.to_str()?, true).ok();
-    let given = Modes {
+    let given = NodeTlsModes {
         peers: mode("RAFT_TLS_PEERS"),
         clients: mode("RAFT_TLS_CLIENTS"),
     };
-    let modes = file("RAFT_ACCESS").map_or(given, |access| Modes::in_file(&access).or(given));
+    let modes = file("RAFT_ACCESS").map_or(given, |access| NodeTlsModes::in_file(&access).or(given));
     if !modes.need_tls() {
         return None;
     }
@@ -195,15 +195,15 @@ fn has_local_name(certificate: &Path) -> bool {
     names.is_some_and(|names| names.dns.iter().any(|name| name == LOCAL))
 }
 
-/// The modes of a node, as far as they are known.
+/// The TLS modes of a node, as far as they are known.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default)]
-struct Modes {
+struct NodeTlsModes {
     peers: Option<Mode>,
     clients: Option<Mode>,
 }
 
-impl Modes {
+impl NodeTlsModes {
     /// The modes in an access file, which replace those of the flags.
     fn in_file(file: &Path) -> Self {
         let contents = std::fs::read(file).unwrap_or_default();
@@ -288,7 +288,7 @@ mod tests {
             key: Some("a.key".into()),
             ..CredentialFlags::default()
         };
-        let Err(Failure::Exit { message, .. }) = flags.clone().credentials() else {
+        let Err(CliError::Exit { message, .. }) = flags.clone().credentials() else {
             panic!("accepted");
         };
         assert!(message.contains("--cert"), "{message}");

@@ -14,7 +14,7 @@ use raftlog_proto::{
 };
 
 use crate::{
-    failure::Failure,
+    failure::CliError,
     flags::{self, duration},
 };
 
@@ -44,7 +44,7 @@ pub(crate) struct DeclarationFlags {
     update: bool,
     /// What is delivered in order; cannot be changed [default: subject]
     #[arg(long, value_enum, value_name = "ORDER")]
-    order: Option<Order>,
+    order: Option<ConsumerOrderFlag>,
     /// Time after which a lease expires unless its worker extends it; 1s to 1h [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease_timeout: Option<Duration>,
@@ -54,7 +54,7 @@ pub(crate) struct DeclarationFlags {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Order {
+enum ConsumerOrderFlag {
     /// Each subject is a queue
     Subject,
     /// All operations are one queue
@@ -70,8 +70,8 @@ impl DeclarationFlags {
         };
         let order = match self.order {
             None => ConsumerOrder::Unspecified,
-            Some(Order::Subject) => ConsumerOrder::Subject,
-            Some(Order::Log) => ConsumerOrder::Log,
+            Some(ConsumerOrderFlag::Subject) => ConsumerOrder::Subject,
+            Some(ConsumerOrderFlag::Log) => ConsumerOrder::Log,
         };
         DeclareConsumerRequest {
             name: self.name.clone(),
@@ -94,17 +94,17 @@ impl DeclarationFlags {
     }
 
     /// The error of a declaration, with the flag that may help.
-    pub(crate) fn failure(&self, error: Error) -> Failure {
+    pub(crate) fn failure(&self, error: Error) -> CliError {
         match &error {
             Error::Refused { reason, .. } if reason == reason::CONSUMER_DIFFERS && !self.update => {
-                Failure::from(error).with_note(
+                CliError::from(error).with_note(
                     "--update allows other subjects or prefixes and a shorter delay, but no other order",
                 )
             }
             Error::Refused { reason, .. }
                 if reason == reason::FEATURE_UNAVAILABLE && self.delay_milliseconds > Some(0) =>
             {
-                Failure::from(error)
+                CliError::from(error)
                     .with_note("the consumer may exist without the delay, so start no worker for it yet")
             }
             _ => error.into(),

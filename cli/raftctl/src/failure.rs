@@ -9,15 +9,15 @@ use raftlog_proto::reason;
 /// Failed, unhealthy, or replicas differ.
 pub(crate) const FAILED: u8 = 1;
 pub(crate) const USAGE: u8 = 2;
-/// Refused with nothing appended, or no leader within the timeout.
-pub(crate) const REFUSED: u8 = 3;
+/// Rejected with nothing appended, or no leader within the timeout.
+pub(crate) const REJECTED: u8 = 3;
 pub(crate) const UNKNOWN: u8 = 4;
 /// The subject has changed, and nothing was appended.
 pub(crate) const CONDITION_FAILED: u8 = 5;
 
 /// The reason why a command ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum CliError {
     Exit {
         code: u8,
         /// One line: what failed, where, and what to do next.
@@ -27,7 +27,7 @@ pub(crate) enum Failure {
     OutputClosed,
 }
 
-impl Failure {
+impl CliError {
     pub(crate) fn failed(message: impl Display) -> Self {
         Self::Exit {
             code: FAILED,
@@ -42,9 +42,9 @@ impl Failure {
         }
     }
 
-    pub(crate) fn refused(message: String) -> Self {
+    pub(crate) fn rejected(message: String) -> Self {
         Self::Exit {
-            code: REFUSED,
+            code: REJECTED,
             message,
         }
     }
@@ -92,11 +92,11 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
         let code = match &error {
             Error::Refused { reason, .. } if reason == reason::CONDITION_FAILED => CONDITION_FAILED,
-            Error::Invalid(_) | Error::Refused { .. } | Error::NoLeader(_) => REFUSED,
+            Error::Invalid(_) | Error::Refused { .. } | Error::NoLeader(_) => REJECTED,
             Error::Unknown { .. } => UNKNOWN,
             Error::NoLongerHeld { .. } | Error::OtherPast(_) | Error::Failed(_) => FAILED,
         };
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn exit_code_depends_on_the_outcome_of_the_operation() {
-        let refused = Error::Refused {
+        let rejected = Error::Refused {
             reason: "DISK_FULL".to_owned(),
             message: "m".to_owned(),
         };
@@ -126,17 +126,17 @@ mod tests {
             message: "m".to_owned(),
         };
         for (error, expected) in [
-            (Error::Invalid("m".to_owned()), REFUSED),
-            (refused, REFUSED),
-            (Error::NoLeader("m".to_owned()), REFUSED),
+            (Error::Invalid("m".to_owned()), REJECTED),
+            (rejected, REJECTED),
+            (Error::NoLeader("m".to_owned()), REJECTED),
             (unknown, UNKNOWN),
             (Error::Failed("m".to_owned()), FAILED),
             (no_longer_held, FAILED),
             (Error::OtherPast("m".to_owned()), FAILED),
         ] {
             assert_eq!(
-                Failure::from(error),
-                Failure::Exit {
+                CliError::from(error),
+                CliError::Exit {
                     code: expected,
                     message: "m".to_owned()
                 }
@@ -147,12 +147,12 @@ mod tests {
     #[test]
     fn closed_output_is_not_an_error() {
         assert_eq!(
-            Failure::output(&io::ErrorKind::BrokenPipe.into()),
-            Failure::OutputClosed
+            CliError::output(&io::ErrorKind::BrokenPipe.into()),
+            CliError::OutputClosed
         );
         assert!(matches!(
-            Failure::output(&io::ErrorKind::StorageFull.into()),
-            Failure::Exit { code: FAILED, .. }
+            CliError::output(&io::ErrorKind::StorageFull.into()),
+            CliError::Exit { code: FAILED, .. }
         ));
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use raftlog_http_api::GivenTime;
 
-use crate::{common::Endpoints, credentials::CredentialFlags, output::Format};
+use crate::{common::EndpointList, credentials::CredentialFlags, output::OutputFormat};
 
 /// The longest duration that a flag accepts.
 const DURATION_MAX: Duration = Duration::from_hours(24);
@@ -17,8 +17,8 @@ pub(crate) struct CommonFlags {
     /// Client addresses of nodes, with ranges of ports; every node forwards requests to the leader. The port is 5001 where none is
     /// given [default: those of the saved cluster in use, otherwise 127.0.0.1:5001..5005]
     #[arg(long, global = true, env = "RAFTCTL_ENDPOINTS", value_name = "HOST:PORT,...")]
-    #[arg(value_parser = Endpoints::parse::<5001>)]
-    pub(crate) endpoints: Option<Endpoints>,
+    #[arg(value_parser = EndpointList::parse::<5001>)]
+    pub(crate) endpoints: Option<EndpointList>,
     /// Addresses of the replicators, with ranges of ports, for commands that read the log. The port is 6001 where none is given
     /// [default: those that the nodes report, otherwise 127.0.0.1:6001..6005]
     #[arg(
@@ -27,14 +27,14 @@ pub(crate) struct CommonFlags {
         env = "RAFTCTL_REPLICATORS",
         value_name = "HOST:PORT,..."
     )]
-    #[arg(value_parser = Endpoints::parse::<6001>)]
-    pub(crate) replicators: Option<Endpoints>,
+    #[arg(value_parser = EndpointList::parse::<6001>)]
+    pub(crate) replicators: Option<EndpointList>,
     /// Name of a saved cluster, see `raftctl context list`; it replaces `RAFTCTL_ENDPOINTS` and `RAFTCTL_REPLICATORS` [default: the cluster in use]
     #[arg(long, global = true, env = "RAFTCTL_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
     /// Output format
-    #[arg(short, long, global = true, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
-    pub(crate) output: Format,
+    #[arg(short, long, global = true, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
+    pub(crate) output: OutputFormat,
     #[command(flatten)]
     pub(crate) credentials: CredentialFlags,
 }

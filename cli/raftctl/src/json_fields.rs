@@ -119,10 +119,10 @@ pub(crate) fn quoted(name: &str) -> String {
 pub(crate) fn on_one_line(json: &str) -> String {
     let mut line = json.to_owned();
     if json.contains('\n') {
-        let mut quoting = Quoting::Outside;
+        let mut quoting = JsonStringState::Outside;
         line.retain(|letter| {
             quoting = quoting.after(letter);
-            quoting != Quoting::Outside || !letter.is_ascii_whitespace()
+            quoting != JsonStringState::Outside || !letter.is_ascii_whitespace()
         });
     }
     line
@@ -130,14 +130,14 @@ pub(crate) fn on_one_line(json: &str) -> String {
 
 /// Whether a place in JSON is in a string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Quoting {
+pub(crate) enum JsonStringState {
     #[default]
     Outside,
     Inside,
     AfterBackslash,
 }
 
-impl Quoting {
+impl JsonStringState {
     pub(crate) fn after(self, letter: char) -> Self {
         match (self, letter) {
             (Self::Outside, '"') | (Self::AfterBackslash, _) => Self::Inside,

@@ -12,7 +12,7 @@ use crate::{json_fields::JsonFields, text};
 const EVENT_FIELDS: [&[u8]; 4] = [b":", b"event:", b"id:", b"retry:"];
 const DATA_FIELDS: &str = "`data`, `data_base64`, `operation` and `operation_hex`";
 /// These fields describe a place in the log that was read, and say nothing about an operation's content.
-const PLACE_FIELDS: [&str; 6] = [
+const POSITION_FIELDS: [&str; 6] = [
     "index",
     "term",
     "resume_token",
@@ -25,7 +25,7 @@ const NESTING_MAX: usize = 2;
 
 /// An operation as a line shows it. Its limits are not checked.
 #[derive(Debug, Default)]
-pub(crate) struct Printed {
+pub(crate) struct PrintedOperation {
     pub(crate) data: Bytes,
     pub(crate) subject: String,
     pub(crate) headers: BTreeMap<String, String>,
@@ -34,33 +34,33 @@ pub(crate) struct Printed {
     pub(crate) erased: bool,
 }
 
-impl Printed {
-    /// The field `erased` is missing in the stubs of a restore, and in all that raftctl 0.3.0 prints.
-    pub(crate) fn is_stub(&self) -> bool {
+impl PrintedOperation {
+    /// The field `erased` is missing in the tombstones of a restore, and in all that raftctl 0.3.0 prints.
+    pub(crate) fn is_tombstone(&self) -> bool {
         let has_header = self.headers.get("erased").is_some_and(|value| value == "true");
         self.erased || (has_header && self.headers.len() == 1 && self.data == "erased")
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LinePurpose {
+enum JsonLinePurpose {
     Import,
     /// It needs no time. `operation` and `operation_hex` override the other data, as scripts for raftctl 0.3.0 change only those.
     StateMachine,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LineContent {
-    /// With stubs.
-    pub(crate) operations: Vec<Printed>,
+pub(crate) struct JsonLineContent {
+    /// With tombstones.
+    pub(crate) operations: Vec<PrintedOperation>,
     pub(crate) ignored_fields: Vec<String>,
 }
 
-/// The operations in a line, for a state machine: without stubs, indexes and times.
+/// The operations in a line, for a state machine: without tombstones, indexes and times.
 pub(crate) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>> {
-    let mut content = LineContent::default();
+    let mut content = JsonLineContent::default();
     if let Some(json) = json_of(line) {
-        content.add(JsonFields::parse(json)?, LinePurpose::StateMachine, 0)?;
+        content.add(JsonFields::parse(json)?, JsonLinePurpose::StateMachine, 0)?;
     }
     let whole = content.operations.into_iter().filter(|printed| !printed.erased);
     let applied = whole.map(|printed| AppliedOperation {
@@ -81,14 +81,14 @@ pub(crate) fn json_of(line: &[u8]) -> Option<&[u8]> {
     (!is_empty).then_some(json)
 }
 
-impl LineContent {
+impl JsonLineContent {
     pub(crate) fn for_import(fields: JsonFields<'_>) -> Result<Self> {
         let mut content = Self::default();
-        content.add(fields, LinePurpose::Import, 0)?;
+        content.add(fields, JsonLinePurpose::Import, 0)?;
         Ok(content)
     }
 
-    fn add(&mut self, mut fields: JsonFields<'_>, purpose: LinePurpose, depth: usize) -> Result<()> {
+    fn add(&mut self, mut fields: JsonFields<'_>, purpose: JsonLinePurpose, depth: usize) -> Result<()> {
         ensure!(depth <= NESTING_MAX, "its `operations` are nested too deeply");
         // A list of subjects has the whole operation here.
         if let Some(inner) = fields.object("operation").filter(|inner| inner.has("index")) {
@@ -102,19 +102,19 @@ impl LineContent {
         } else {
             self.operations.extend(take_operation(&mut fields, purpose)?);
         }
-        fields.discard(&PLACE_FIELDS);
+        fields.discard(&POSITION_FIELDS);
         self.ignored_fields
             .extend(fields.into_rest().map(|(name, _)| name));
         Ok(())
     }
 }
 
-fn take_operation(fields: &mut JsonFields<'_>, purpose: LinePurpose) -> Result<Option<Printed>> {
+fn take_operation(fields: &mut JsonFields<'_>, purpose: JsonLinePurpose) -> Result<Option<PrintedOperation>> {
     ensure!(
         !fields.has("leader_address"),
         "the answer of `submit` has only shortened data: export with `raftctl watch -o json`"
     );
-    if purpose == LinePurpose::StateMachine {
+    if purpose == JsonLinePurpose::StateMachine {
         fields.discard(&["time"]);
         if fields.has_any(&["operation", "operation_hex"]) {
             fields.discard(&["data", "data_base64"]);
@@ -124,7 +124,7 @@ fn take_operation(fields: &mut JsonFields<'_>, purpose: LinePurpose) -> Result<O
     let Some(data) = take_data(fields)?.or_else(|| erased.then(Vec::new)) else {
         return check_without_data(fields).map(|()| None);
     };
-    Ok(Some(Printed {
+    Ok(Some(PrintedOperation {
         data: data.into(),
         subject: fields.take_text("subject")?.unwrap_or_default(),
         headers: fields
@@ -195,7 +195,7 @@ mod tests {
             r#"{"operation_hex":"62","data_base64":"/w=="}"#,
         ] {
             assert_eq!(operations(line.as_bytes()).unwrap()[0].data, "b");
-            let imported = LineContent::for_import(JsonFields::parse(line.as_bytes()).unwrap());
+            let imported = JsonLineContent::for_import(JsonFields::parse(line.as_bytes()).unwrap());
             assert!(imported.unwrap_err().to_string().contains("different data"));
         }
     }

@@ -12,7 +12,6 @@ mod cluster_status;
 mod commands;
 mod common;
 mod confirmation;
-mod console;
 mod consumer_causes;
 mod consumers;
 mod credentials;
@@ -26,7 +25,6 @@ mod fixture;
 mod flags;
 mod json_fields;
 mod json_line;
-mod kept;
 mod kubectl;
 mod listening;
 mod location;
@@ -37,39 +35,41 @@ mod parking;
 #[cfg(test)]
 mod printed_commands;
 mod replicators;
+mod retained;
 mod run;
 mod saved_clusters;
+mod status_collector;
 mod status_json;
 mod subject_progress;
-mod survey;
 mod text;
 mod traced;
 mod usage;
 mod user_process;
+mod web_ui;
 mod wildcards;
 
 use std::process::ExitCode;
 
-use binary::Binary;
+use binary::LinkedBinary;
 
 /// Runs the binary that the process is called as.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let called_as = arguments.next().unwrap_or_default();
-    let binary = Binary::called_as(&called_as);
+    let binary = LinkedBinary::called_as(&called_as);
     if let Err(message) = binary::end_with_parent() {
         return raftlog_process::exit::failed(binary.name(), &format!("{message:#}"));
     }
     let first = std::iter::once(called_as);
     match binary {
-        Binary::Raftctl => run::main(first.chain(arguments), None),
-        Binary::KubectlRaft => kubectl::main(arguments),
-        Binary::RaftNode => raftlog_server::main(first.chain(arguments)),
-        Binary::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
+        LinkedBinary::Raftctl => run::main(first.chain(arguments), None),
+        LinkedBinary::KubectlRaft => kubectl::main(arguments),
+        LinkedBinary::RaftNode => raftlog_server::main(first.chain(arguments)),
+        LinkedBinary::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
     }
 }
 
 /// The command line of `raftctl`, for generated documentation.
 pub fn command() -> clap::Command {
-    <commands::Arguments as clap::CommandFactory>::command()
+    <commands::RaftctlArgs as clap::CommandFactory>::command()
 }

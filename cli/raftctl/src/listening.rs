@@ -37,8 +37,8 @@ async fn accepts(endpoint: &Endpoint) -> bool {
     false
 }
 
-/// Waits until one of the endpoints has an address, or DNS has answered for all. Clients remember the answers, so slow DNS does not use up
-/// the short time that a command then gives each node.
+/// Waits until one of the endpoints has an address, or DNS has responded for all. Clients remember the responses, so slow DNS does not use
+/// up the short time that a command then gives each node.
 pub(crate) async fn wait_for_names(endpoints: &[Endpoint], limit: Duration) {
     let mut lookups = JoinSet::new();
     for endpoint in endpoints {
@@ -66,13 +66,13 @@ async fn any_accepts(endpoints: &[Endpoint]) -> bool {
 
 /// The endpoints that a command tries to reach, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
+pub(crate) struct EndpointWait {
     endpoints: Vec<Endpoint>,
     /// `None` if it tries until it is stopped.
     limit: Option<Duration>,
 }
 
-impl Wait {
+impl EndpointWait {
     /// Returns `None` if the command fails soon without a cluster.
     pub(crate) fn new(endpoints: &[Endpoint], limit: Option<Duration>) -> Option<Self> {
         let is_short = limit.is_some_and(|limit| limit < LIMIT_MIN);
@@ -96,7 +96,7 @@ impl Wait {
 }
 
 /// Runs a command, and reports in a line on stderr if it waits because nothing listens at its endpoints.
-pub(crate) async fn report<T>(wait: Option<Wait>, command: impl Future<Output = T>) -> T {
+pub(crate) async fn report<T>(wait: Option<EndpointWait>, command: impl Future<Output = T>) -> T {
     let Some(wait) = wait else {
         return command.await;
     };

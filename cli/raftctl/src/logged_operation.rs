@@ -7,9 +7,9 @@ use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
 use crate::{
-    attributes::Attributes,
-    failure::Failure,
-    output::{Output, Records},
+    attributes::OperationAttributesView,
+    failure::CliError,
+    output::{BufferedStdout, RecordPrinter},
     text,
 };
 
@@ -18,7 +18,7 @@ static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_termi
 /// A committed operation. Data that is not UTF-8 is encoded, so that no byte is lost. The data appears under raftctl's own name, and under
 /// that of the HTTP API.
 #[derive(Serialize)]
-pub(crate) struct OperationView {
+pub(crate) struct LoggedOperationView {
     index: u64,
     term: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,7 +26,7 @@ pub(crate) struct OperationView {
     #[serde(skip_serializing_if = "Option::is_none")]
     operation_hex: Option<String>,
     #[serde(flatten)]
-    attributes: Attributes,
+    attributes: OperationAttributesView,
     /// The next operation of the log belongs to the same submission.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     submission_continues: bool,
@@ -41,7 +41,7 @@ pub(crate) struct OperationView {
 
 /// The columns of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Columns {
+pub(crate) enum OperationColumns {
     /// With time and subject only in a terminal, as the columns that scripts read never change.
     Usual,
     WithSubjects,
@@ -50,19 +50,19 @@ pub(crate) enum Columns {
 pub(crate) fn print(
     operation: &LoggedOperation,
     resume_token: Option<String>,
-    output: &mut Output,
-    records: &mut Records,
-) -> Result<(), Failure> {
-    print_with(Columns::Usual, operation, resume_token, output, records)
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+) -> Result<(), CliError> {
+    print_with(OperationColumns::Usual, operation, resume_token, output, records)
 }
 
 pub(crate) fn print_with(
-    columns: Columns,
+    columns: OperationColumns,
     operation: &LoggedOperation,
     resume_token: Option<String>,
-    output: &mut Output,
-    records: &mut Records,
-) -> Result<(), Failure> {
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+) -> Result<(), CliError> {
     let LoggedOperation {
         index,
         term,
@@ -75,7 +75,7 @@ pub(crate) fn print_with(
     }
     let view = view(operation, resume_token);
     let mut cells = vec![("INDEX", 8, index.to_string()), ("TERM", 6, term.to_string())];
-    if columns == Columns::WithSubjects || *IS_TERMINAL {
+    if columns == OperationColumns::WithSubjects || *IS_TERMINAL {
         let subject = Some(text::printable(subject.as_bytes())).filter(|subject| !subject.is_empty());
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         cells.push(("TIME", 27, or_dash(view.attributes.time.clone())));
@@ -105,15 +105,15 @@ pub(crate) fn content(operation: &LoggedOperation) -> String {
     }
 }
 
-pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationView {
+pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) -> LoggedOperationView {
     let utf8 = std::str::from_utf8(&operation.data).ok();
     let hex = || hex::encode(&operation.data);
-    OperationView {
+    LoggedOperationView {
         index: operation.index,
         term: operation.term,
         operation: utf8.map(str::to_owned),
         operation_hex: utf8.is_none().then(hex),
-        attributes: Attributes::of(operation),
+        attributes: OperationAttributesView::of(operation),
         submission_continues: operation.submission_continues,
         resume_token,
         data: utf8.map(str::to_owned),
@@ -137,12 +137,15 @@ mod tests {
 
     #[test]
     fn a_stub_is_shown_as_erased() {
-        let stub = LoggedOperation {
+        let tombstone = LoggedOperation {
             erased: true,
             ..Default::default()
         };
-        assert_eq!(content(&stub), "(erased)");
-        assert_eq!(serde_json::to_value(view(&stub, None)).unwrap()["erased"], true);
+        assert_eq!(content(&tombstone), "(erased)");
+        assert_eq!(
+            serde_json::to_value(view(&tombstone, None)).unwrap()["erased"],
+            true
+        );
     }
 
     #[test]

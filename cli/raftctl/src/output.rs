@@ -10,11 +10,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_text::{escape_unicode_instructions, is_instruction};
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// The value of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     /// Readable text or table
     Table,
     /// JSON object, or one per line for a list
@@ -26,61 +26,61 @@ pub(crate) enum Format {
 }
 
 /// Buffered stdout. If the reader closes it, the command ends silently.
-pub(crate) struct Output {
+pub(crate) struct BufferedStdout {
     writer: BufWriter<io::Stdout>,
 }
 
-impl Output {
+impl BufferedStdout {
     pub(crate) fn stdout() -> Self {
         Self {
             writer: BufWriter::with_capacity(64 << 10, io::stdout()),
         }
     }
 
-    pub(crate) fn line(&mut self, line: &str) -> Result<(), Failure> {
+    pub(crate) fn line(&mut self, line: &str) -> Result<(), CliError> {
         self.bytes(escape_unicode_instructions(line).as_bytes())
     }
 
     /// Writes the bytes and a newline.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let written = self
             .writer
             .write_all(bytes)
             .and_then(|()| self.writer.write_all(b"\n"));
-        written.map_err(|error| Failure::output(&error))
+        written.map_err(|error| CliError::output(&error))
     }
 
-    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
-        self.writer.flush().map_err(|error| Failure::output(&error))
+    pub(crate) fn flush(&mut self) -> Result<(), CliError> {
+        self.writer.flush().map_err(|error| CliError::output(&error))
     }
 
     /// Flushes the output, and fsyncs it if it is a file.
-    pub(crate) fn fsync(&mut self) -> Result<(), Failure> {
+    pub(crate) fn fsync(&mut self) -> Result<(), CliError> {
         self.flush()?;
         let synced = Self::file()?.map_or(Ok(()), |file| file.sync_data());
-        synced.map_err(|error| Failure::output(&error))
+        synced.map_err(|error| CliError::output(&error))
     }
 
     /// The regular file that stdout is, if any.
-    pub(crate) fn file() -> Result<Option<File>, Failure> {
+    pub(crate) fn file() -> Result<Option<File>, CliError> {
         let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
         let file = file.and_then(|file| Ok(file.metadata()?.is_file().then_some(file)));
-        file.map_err(|error| Failure::output(&error))
+        file.map_err(|error| CliError::output(&error))
     }
 
     /// Prints a single result; `table` and `raw` render it for those formats.
     pub(crate) fn result(
         &mut self,
-        format: Format,
+        format: OutputFormat,
         value: &impl Serialize,
         table: impl FnOnce() -> String,
         raw: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let text = match format {
-            Format::Table => escape_unicode_instructions(&table()).into_owned(),
-            Format::Json => json(value)?,
-            Format::Yaml => yaml(value)?,
-            Format::Raw => raw(),
+            OutputFormat::Table => escape_unicode_instructions(&table()).into_owned(),
+            OutputFormat::Json => json(value)?,
+            OutputFormat::Yaml => yaml(value)?,
+            OutputFormat::Raw => raw(),
         };
         self.bytes(text.trim_end_matches('\n').as_bytes())?;
         self.flush()
@@ -88,13 +88,13 @@ impl Output {
 }
 
 /// Prints results as they arrive, one line each under a common heading.
-pub(crate) struct Records {
-    format: Format,
+pub(crate) struct RecordPrinter {
+    format: OutputFormat,
     has_heading: bool,
 }
 
-impl Records {
-    pub(crate) fn new(format: Format) -> Self {
+impl RecordPrinter {
+    pub(crate) fn new(format: OutputFormat) -> Self {
         Self {
             format,
             has_heading: false,
@@ -102,28 +102,28 @@ impl Records {
     }
 
     pub(crate) fn is_raw(&self) -> bool {
-        self.format == Format::Raw
+        self.format == OutputFormat::Raw
     }
 
     /// Prints a result. Each cell has a title, a width (0 for the last) and a text.
     pub(crate) fn record(
         &mut self,
-        output: &mut Output,
+        output: &mut BufferedStdout,
         value: &impl Serialize,
         cells: &[(&str, usize, String)],
         raw: &[u8],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         match self.format {
-            Format::Table => {
+            OutputFormat::Table => {
                 if !self.has_heading {
                     output.line(&row(cells.iter().map(|(title, width, _)| (*width, *title))))?;
                     self.has_heading = true;
                 }
                 output.line(&row(cells.iter().map(|(_, width, text)| (*width, text.as_str()))))
             }
-            Format::Json => output.line(&json(value)?),
-            Format::Yaml => output.line(yaml(&[value])?.trim_end_matches('\n')),
-            Format::Raw => output.bytes(raw),
+            OutputFormat::Json => output.line(&json(value)?),
+            OutputFormat::Yaml => output.line(yaml(&[value])?.trim_end_matches('\n')),
+            OutputFormat::Raw => output.bytes(raw),
         }
     }
 }
@@ -194,35 +194,36 @@ pub(crate) fn fitting_table(
 
 /// The value as JSON in one line. Characters that Python's `splitlines` or a terminal would act on are escaped, which is valid because they
 /// can only be within strings.
-fn json(value: &impl Serialize) -> Result<String, Failure> {
+fn json(value: &impl Serialize) -> Result<String, CliError> {
     let line = serde_json::to_string(value).map_err(|error| {
-        Failure::failed(format!("cannot write the result as JSON: {error}; use -o table"))
+        CliError::failed(format!("cannot write the result as JSON: {error}; use -o table"))
     })?;
     Ok(escape_unicode_instructions(&line).into_owned())
 }
 
-/// The library does not escape every character that a terminal obeys. A result with one is written as JSON, which is YAML too.
-fn yaml(value: &impl Serialize) -> Result<String, Failure> {
-    let text = serde_saphyr::to_string(value)
-        .map_err(|error| Failure::failed(format!("cannot write the result as YAML: {error}; use -o json")))?;
+/// The library does not escape every character that a terminal interprets. A result with one is written as JSON, which is YAML too.
+fn yaml(value: &impl Serialize) -> Result<String, CliError> {
+    let text = serde_saphyr::to_string(value).map_err(|error| {
+        CliError::failed(format!("cannot write the result as YAML: {error}; use -o json"))
+    })?;
     if text.contains(|letter: char| is_instruction(letter) && !letter.is_ascii_whitespace()) {
         return Ok(json(value)? + "\n");
     }
     Ok(text)
 }
 
-/// A bar for a transfer of bytes.
+/// A progress bar for a transfer of bytes.
 pub(crate) fn transfer_bar(doing: &str, bytes: u64) -> ProgressBar {
-    const DETAILS: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}";
+    const DETAILS: &str = "{exclusion:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}";
     progress_bar(&format!("{doing} {DETAILS}"), bytes)
 }
 
 /// Shown on stderr if that is a terminal.
 pub(crate) fn progress_bar(template: &str, length: u64) -> ProgressBar {
-    let bar = ProgressBar::new(length);
+    let exclusion = ProgressBar::new(length);
     match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
+        Ok(style) => exclusion.with_style(style),
+        Err(_) => exclusion,
     }
 }
 
@@ -292,9 +293,9 @@ mod tests {
     #[test]
     fn yaml_records_form_a_list() {
         #[derive(Serialize)]
-        struct Record {
+        struct TestOutputRecord {
             index: u64,
         }
-        assert_eq!(yaml(&[&Record { index: 1 }]).unwrap(), "- index: 1\n");
+        assert_eq!(yaml(&[&TestOutputRecord { index: 1 }]).unwrap(), "- index: 1\n");
     }
 }

@@ -18,21 +18,21 @@ use tokio::task::JoinSet;
 use crate::{
     attributes,
     cluster_status::{self, EVENT_STORE_LEVEL},
-    common::Common,
-    failure::{Failure, REFUSED},
+    common::CommandContext,
+    failure::{CliError, REJECTED},
     flags::duration,
-    output::Output,
+    output::BufferedStdout,
     text,
 };
 
 /// Time limit for the status of each node, and for the errors that its replicator knows.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stands for the leader in a request, where only its replicator executes.
 const LEADER: u32 = 0;
 
 /// Flags of all commands for parked operations and executors.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct TargetArgs {
+pub(crate) struct ReplicatorTargetFlags {
     /// Only the replicator of this node [default: that of the leader with --execute-on leader, otherwise all]
     #[arg(long, global = true, value_name = "NODE", value_parser = clap::value_parser!(u32).range(1..))]
     node: Option<u32>,
@@ -43,7 +43,7 @@ pub(crate) struct TargetArgs {
 
 /// A parked operation, without its data.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(crate) struct Parked {
+pub(crate) struct ParkedOperationView {
     pub(crate) index: u64,
     pub(crate) subject: String,
     /// `waiting`, `retrying` or `given-up`.
@@ -61,18 +61,18 @@ pub(crate) struct Parked {
     error_term: u64,
 }
 
-/// The answers of replicators to a request for parked operations.
+/// The responses of replicators to a request for parked operations.
 #[derive(Debug, Default)]
-pub(crate) struct Listing {
+pub(crate) struct ParkedListing {
     /// By index.
-    pub(crate) parked: Vec<Parked>,
+    pub(crate) parked: Vec<ParkedOperationView>,
     /// The outcomes of the operations that were selected by index: each index, the node that knows, and the outcome.
     pub(crate) outcomes: Vec<(u64, u32, ExecutionOutcome)>,
-    /// Only the leader's replicator executes, so one answer holds for the whole cluster.
+    /// Only the leader's replicator executes, so one response holds for the whole cluster.
     pub(crate) on_leader: bool,
 }
 
-impl Parked {
+impl ParkedOperationView {
     /// The error, or where it is: errors are not replicated, so only the replicator that made the attempt has them.
     pub(crate) fn error_or_hint(&self) -> &str {
         match self.kind {
@@ -121,7 +121,7 @@ impl Parked {
 }
 
 /// The replicators that a command is for.
-pub(crate) struct Targets {
+pub(crate) struct TargetReplicators {
     client: Client,
     /// Never empty.
     nodes: Vec<u32>,
@@ -131,37 +131,37 @@ pub(crate) struct Targets {
     term: u64,
 }
 
-impl Targets {
-    pub(crate) async fn find(common: &Common, arguments: &TargetArgs) -> Result<Self, Failure> {
+impl TargetReplicators {
+    pub(crate) async fn find(
+        common: &CommandContext,
+        arguments: &ReplicatorTargetFlags,
+    ) -> Result<Self, CliError> {
         let client = client(common, arguments.timeout)?;
         crate::listening::wait_for_names(&common.endpoints, arguments.timeout).await;
-        let limit = ANSWER_TIMEOUT.min(arguments.timeout);
+        let limit = RESPONSE_TIMEOUT.min(arguments.timeout);
         let views = cluster_status::fetch_distinct(&client, limit, common.origin).await;
-        let situation = Situation::new(&views);
-        if !situation.has_members() {
-            return Err(Failure::Exit {
-                code: REFUSED,
+        let health = Situation::new(&views);
+        if !health.has_members() {
+            return Err(CliError::Exit {
+                code: REJECTED,
                 message: "no member of a cluster answered: check --endpoints, and see `raftctl status`"
                     .to_owned(),
             });
         }
-        if situation
+        if health
             .members
             .iter()
             .all(|view| view.feature_level_max < EVENT_STORE_LEVEL)
         {
-            return Err(Failure::Exit {
-                code: REFUSED,
+            return Err(CliError::Exit {
+                code: REJECTED,
                 message: "the nodes are of a version without this command: upgrade them and their replicators first".to_owned(),
             });
         }
-        let mut targets = Self::executing(client, &situation);
+        let mut targets = Self::executing(client, &health);
         if let Some(node) = arguments.node {
             targets.nodes = vec![node];
-        } else if situation
-            .members
-            .iter()
-            .all(|view| member::executor(view).is_none())
+        } else if health.members.iter().all(|view| member::executor(view).is_none())
             && targets.executes_on_leader().await
         {
             targets.nodes = vec![LEADER];
@@ -170,17 +170,17 @@ impl Targets {
     }
 
     /// The replicators that execute, as far as the members tell.
-    fn executing(client: Client, situation: &Situation<'_>) -> Self {
-        let members = situation.configuration.iter();
+    fn executing(client: Client, health: &Situation<'_>) -> Self {
+        let members = health.configuration.iter();
         let mut members: Vec<u32> = members.map(|member| member.node).collect();
         members.sort_unstable();
         members.dedup();
-        let nodes = if members.is_empty() || is_on_leader(situation) {
+        let nodes = if members.is_empty() || is_on_leader(health) {
             vec![LEADER]
         } else {
             members.clone()
         };
-        let terms = situation.members.iter().map(|view| view.term);
+        let terms = health.members.iter().map(|view| view.term);
         Self {
             client,
             nodes,
@@ -201,15 +201,17 @@ impl Targets {
             .is_ok_and(|page| page.on_leader)
     }
 
-    /// The selected operations of all replicators that answer, and the failure of the others.
-    pub(crate) async fn list(&self, selection: &ParkedSelection) -> (Listing, Result<(), Failure>) {
-        let answers = self
-            .each(&self.nodes, |client, node| pages(client, node, selection.clone()))
+    /// The selected operations of all replicators that respond, and the failure of the others.
+    pub(crate) async fn list(&self, selection: &ParkedSelection) -> (ParkedListing, Result<(), CliError>) {
+        let responses = self
+            .call_each(&self.nodes, |client, node| {
+                list_all_pages(client, node, selection.clone())
+            })
             .await;
-        let mut all = Listing::default();
+        let mut all = ParkedListing::default();
         let mut errors = Vec::new();
-        for (node, answer) in answers {
-            match answer {
+        for (node, response) in responses {
+            match response {
                 Ok(listing) => {
                     all.parked.extend(listing.parked);
                     all.outcomes.extend(listing.outcomes);
@@ -222,18 +224,18 @@ impl Targets {
         if all.on_leader {
             self.add_errors(&mut all.parked, selection).await;
         }
-        (all, verdict(errors, self.nodes.len()))
+        (all, exit_result(errors, self.nodes.len()))
     }
 
-    /// Adds the errors that earlier leaders have seen to the list of one replicator. Members that do not answer in time are left out.
-    async fn add_errors(&self, parked: &mut [Parked], selection: &ParkedSelection) {
+    /// Adds the errors that earlier leaders have seen to the list of one replicator. Members that do not respond in time are left out.
+    async fn add_errors(&self, parked: &mut [ParkedOperationView], selection: &ParkedSelection) {
         let Some(lacking) = parked.iter().find(|parked| parked.may_lack_error(self.term)) else {
             return;
         };
         let mut others = self.members.clone();
         others.retain(|node| *node != lacking.node);
-        let answers = self.copies_at(&others, selection).await.into_iter();
-        for other in answers.flat_map(|listing| listing.parked) {
+        let responses = self.copies_at(&others, selection).await.into_iter();
+        for other in responses.flat_map(|listing| listing.parked) {
             if let Ok(at) = parked.binary_search_by_key(&other.index, |parked| parked.index) {
                 parked[at].take_later_error(other);
             }
@@ -241,30 +243,32 @@ impl Targets {
     }
 
     /// The outcomes that any member knows. They stand in for those of a leader's replicator that is catching up.
-    async fn outcomes_at_members(&self, selection: &ParkedSelection) -> Listing {
+    async fn outcomes_at_members(&self, selection: &ParkedSelection) -> ParkedListing {
         let copies = self.copies_at(&self.members, selection).await;
-        Listing {
+        ParkedListing {
             parked: Vec::new(),
             outcomes: copies.into_iter().flat_map(|listing| listing.outcomes).collect(),
             on_leader: true,
         }
     }
 
-    /// The lists of the replicators of these nodes, as far as they answer in time.
-    async fn copies_at(&self, nodes: &[u32], selection: &ParkedSelection) -> Vec<Listing> {
-        let limit = ANSWER_TIMEOUT.min(self.client.options().timeout);
-        let ask = |client, node| tokio::time::timeout(limit, pages(client, node, selection.clone()));
-        let answers = self.each(nodes, ask).await.into_iter();
-        answers.filter_map(|(_, answer)| answer.ok()?.ok()).collect()
+    /// The lists of the replicators of these nodes, as far as they respond in time.
+    async fn copies_at(&self, nodes: &[u32], selection: &ParkedSelection) -> Vec<ParkedListing> {
+        let limit = RESPONSE_TIMEOUT.min(self.client.options().timeout);
+        let ask = |client, node| tokio::time::timeout(limit, list_all_pages(client, node, selection.clone()));
+        let responses = self.call_each(nodes, ask).await.into_iter();
+        responses
+            .filter_map(|(_, response)| response.ok()?.ok())
+            .collect()
     }
 
     /// Sends a command to all replicators, and prints what it did. `describe` makes a sentence for a number of operations.
     pub(crate) async fn control(
         &self,
-        common: &Common,
+        common: &CommandContext,
         command: Command,
         describe: impl Fn(u64) -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let send = |client: Client, node| {
             let command = Some(command.clone());
             async move {
@@ -275,12 +279,12 @@ impl Targets {
         };
         let mut effects = Vec::new();
         let mut errors = Vec::new();
-        for (node, answer) in self.each(&self.nodes, send).await {
-            match answer {
-                Ok(answer) => effects.push(Effect {
-                    node: answer.node,
-                    operations: answer.operations,
-                    on_leader: answer.on_leader,
+        for (node, response) in self.call_each(&self.nodes, send).await {
+            match response {
+                Ok(response) => effects.push(ReplicatorControlResult {
+                    node: response.node,
+                    operations: response.operations,
+                    on_leader: response.on_leader,
                 }),
                 Err(error) => errors.push((node, error)),
             }
@@ -291,10 +295,10 @@ impl Targets {
         }
         if effects.is_empty() {
             let failed = errors.len();
-            return verdict(errors, failed);
+            return exit_result(errors, failed);
         }
         let operations = effects.iter().map(|effect| effect.operations).max().unwrap_or(0);
-        let done = Done {
+        let done = ExecutorControlReport {
             operations,
             replicators: &effects,
         };
@@ -303,17 +307,17 @@ impl Targets {
             sentence => format!("Node {}: {}", effect.node, words::continued(&sentence)),
         });
         let lines: Vec<String> = lines.collect();
-        Output::stdout().result(
+        BufferedStdout::stdout().result(
             common.output,
             &done,
             || lines.join("\n"),
             || operations.to_string(),
         )?;
-        verdict(errors, self.nodes.len())
+        exit_result(errors, self.nodes.len())
     }
 
-    /// Calls the replicators of these nodes at the same time, and returns the answers by node.
-    async fn each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    /// Calls the replicators of these nodes at the same time, and returns the responses by node.
+    async fn call_each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         nodes: &[u32],
         call: impl Fn(Client, u32) -> F,
@@ -323,64 +327,68 @@ impl Targets {
             let call = call(self.client.clone(), node);
             calls.spawn(async move { (node, call.await) });
         }
-        let mut answers = calls.join_all().await;
-        answers.sort_by_key(|(node, _)| *node);
-        answers
+        let mut responses = calls.join_all().await;
+        responses.sort_by_key(|(node, _)| *node);
+        responses
     }
 }
 
 #[derive(Serialize)]
-struct Done<'a> {
-    /// The most that the command has applied to at one replicator.
+struct ExecutorControlReport<'a> {
+    /// The highest number of operations that the command has affected at one replicator.
     operations: u64,
-    replicators: &'a [Effect],
+    replicators: &'a [ReplicatorControlResult],
 }
 
 #[derive(Serialize)]
-struct Effect {
+struct ReplicatorControlResult {
     node: u32,
     operations: u64,
     /// It executes for the whole cluster.
     on_leader: bool,
 }
 
-/// Asks the replicators about these operations, for more than their status shows. Only answers that arrive in time count.
+/// Queries the replicators about these operations, for more than their status shows. Only responses that arrive in time count.
 pub(crate) async fn find(
-    common: &Common,
-    situation: &Situation<'_>,
+    common: &CommandContext,
+    health: &Situation<'_>,
     indexes: Vec<u64>,
     timeout: Duration,
-) -> Listing {
+) -> ParkedListing {
     let Ok(client) = client(common, timeout) else {
-        return Listing::default();
+        return ParkedListing::default();
     };
     let selection = ParkedSelection {
         indexes,
         ..ParkedSelection::default()
     };
-    let targets = Targets::executing(client, situation);
+    let targets = TargetReplicators::executing(client, health);
     match targets.list(&selection).await {
-        (_, Err(_)) if is_on_leader(situation) => targets.outcomes_at_members(&selection).await,
+        (_, Err(_)) if is_on_leader(health) => targets.outcomes_at_members(&selection).await,
         (listing, _) => listing,
     }
 }
 
 /// Whether the members say that only the leader's replicator executes.
-pub(crate) fn is_on_leader(situation: &Situation<'_>) -> bool {
-    let members = situation.members.iter();
+pub(crate) fn is_on_leader(health: &Situation<'_>) -> bool {
+    let members = health.members.iter();
     let mut executors = members.filter_map(|view| member::executor(view)).peekable();
     executors.peek().is_some() && executors.all(|executor| executor.on_leader)
 }
 
-fn client(common: &Common, timeout: Duration) -> Result<Client, Failure> {
+fn client(common: &CommandContext, timeout: Duration) -> Result<Client, CliError> {
     common.client(Options {
         timeout,
         ..Options::default()
     })
 }
 
-async fn pages(client: Client, node: u32, selection: ParkedSelection) -> Result<Listing, Error> {
-    let mut parked: Vec<Parked> = Vec::new();
+async fn list_all_pages(
+    client: Client,
+    node: u32,
+    selection: ParkedSelection,
+) -> Result<ParkedListing, Error> {
+    let mut parked: Vec<ParkedOperationView> = Vec::new();
     loop {
         let after_index = parked.last().map_or(0, |last| last.index);
         let request = ListParkedRequest {
@@ -395,10 +403,10 @@ async fn pages(client: Client, node: u32, selection: ParkedSelection) -> Result<
             .into_iter()
             .filter(|operation| operation.index > after_index);
         let before = parked.len();
-        parked.extend(later.map(|operation| Parked::of(operation, page.node)));
+        parked.extend(later.map(|operation| ParkedOperationView::of(operation, page.node)));
         if !page.more || parked.len() == before {
             let known = |(index, outcome): (u64, i32)| Some((index, page.node, outcome.try_into().ok()?));
-            return Ok(Listing {
+            return Ok(ParkedListing {
                 parked,
                 outcomes: page.outcomes.into_iter().filter_map(known).collect(),
                 on_leader: page.on_leader,
@@ -412,7 +420,7 @@ fn is_not_applicable(error: &Error) -> bool {
 }
 
 /// Fails if any of `asked` replicators has failed. The exit code says that nothing was done only if that holds for all.
-fn verdict(errors: Vec<(u32, Error)>, asked: usize) -> Result<(), Failure> {
+fn exit_result(errors: Vec<(u32, Error)>, asked: usize) -> Result<(), CliError> {
     let nodes: Vec<u32> = errors.iter().map(|(node, _)| *node).collect();
     let errors = errors.into_iter().map(|(_, error)| error);
     let Some(error) = errors.min_by_key(|error| !matches!(error, Error::Unknown { .. })) else {
@@ -422,7 +430,7 @@ fn verdict(errors: Vec<(u32, Error)>, asked: usize) -> Result<(), Failure> {
         return Err(error.into());
     }
     let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
-    Err(Failure::failed(format!(
+    Err(CliError::failed(format!(
         "{error}; this lacks {}: repeat it with --node {}",
         text::count(nodes.len() as u64, "replicator"),
         nodes.join(", and --node ")
@@ -442,7 +450,7 @@ mod tests {
                 error_term,
                 ..ParkedOperation::default()
             };
-            Parked::of(operation, 1)
+            ParkedOperationView::of(operation, 1)
         };
         for (own, other, expected) in [
             (("", 0), ("of 0.2.0", 0), "of 0.2.0"),

@@ -1,4 +1,4 @@
-//! A test that gives every command that a message, a help text, an alert or the live page prints to the parser of its binary.
+//! A test that gives every command that a message, a help text, an alert or the web UI prints to the parser of its binary.
 //!
 //! It reads the source code, so it finds new messages too. A command begins with the name of a binary, and ends with its closing quote.
 //! Without quotes, it ends at punctuation or at one of [`ENDS`].
@@ -239,7 +239,7 @@ fn check(command: &str) -> anyhow::Result<()> {
 fn parse(words: &[&str]) -> anyhow::Result<()> {
     let command = match words {
         ["kubectl", "raft", rest @ ..] => {
-            let Some(passed) = kubectl::passed_on(rest.iter().map(OsString::from))? else {
+            let Some(passed) = kubectl::raftctl_arguments(rest.iter().map(OsString::from))? else {
                 return Ok(());
             };
             let passed: Vec<&str> = passed.iter().map(|word| word.to_str().unwrap()).collect();

@@ -8,34 +8,37 @@ use raftlog_client::Options;
 use crate::{
     binary,
     commands::{
-        Arguments, Command, archive, bench, cert, client, completions, consumer, context, deliver, demo, dev,
-        erase, executor, explain, feature_level, get, health, history, import,
+        RaftctlArgs, RaftctlCommand, archive, bench, cert, client, completions, consumer, context, deliver,
+        demo, dev, erase, executor, explain, feature_level, get, health, history, import,
         leader::{self, LeaderCommand},
         member, parked, query,
         snapshot::{self, SnapshotCommand},
         state_machine, status, subjects, submit, ui, verify, version, watch,
     },
-    common::{Common, Origin},
-    failure::Failure,
-    listening::{self, Wait},
+    common::{CommandContext, EndpointOrigin},
+    failure::CliError,
+    listening::{self, EndpointWait},
     saved_clusters, usage,
 };
 
 /// The properties of the port-forwards that `kubectl raft` gives as `--endpoints`.
 #[derive(Clone, Copy)]
-pub(crate) struct Forwarded {
-    /// As in [`Common`].
+pub(crate) struct PortForwardOptions {
+    /// As in [`CommandContext`].
     pub(crate) lacks_read: bool,
 }
 
 /// Runs raftctl.
-pub(crate) fn main(arguments: impl Iterator<Item = OsString>, forwarded: Option<Forwarded>) -> ExitCode {
-    let parsed = Arguments::command()
+pub(crate) fn main(
+    arguments: impl Iterator<Item = OsString>,
+    forwarded: Option<PortForwardOptions>,
+) -> ExitCode {
+    let parsed = RaftctlArgs::command()
         .try_get_matches_from(arguments)
         .and_then(|matches| {
-            let arguments = Arguments::from_arg_matches(&matches)?;
+            let arguments = RaftctlArgs::from_arg_matches(&matches)?;
             let is_chosen = |flag: &str| is_on_command_line(&matches, flag);
-            let chosen = saved_clusters::Chosen {
+            let chosen = saved_clusters::ExplicitFlags {
                 context: is_chosen("context"),
                 endpoints: is_chosen("endpoints"),
                 replicators: is_chosen("replicators"),
@@ -43,7 +46,7 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, forwarded: Option<
             };
             Ok((arguments, chosen))
         });
-    let (Arguments { common, command }, chosen) = match parsed {
+    let (RaftctlArgs { common, command }, chosen) = match parsed {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => return usage::report(&error),
         Err(help) => {
@@ -54,16 +57,16 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, forwarded: Option<
     };
     // These use no cluster, and work even if the saved clusters cannot be read.
     let result = match command {
-        Command::Context(command) => context::run(&common, command),
-        Command::Cert(command) => cert::run(common.output, &command),
-        Command::Completions { shell } => completions::print(shell, Arguments::command()),
-        Command::Version => version::print(common.output),
-        Command::Demo(_) | Command::Dev(_) | Command::StateMachine(_) => {
-            Common::on_localhost(common.output).and_then(|common| run_with_threads(&common, command))
+        RaftctlCommand::Context(command) => context::run(&common, command),
+        RaftctlCommand::Cert(command) => cert::run(common.output, &command),
+        RaftctlCommand::Completions { shell } => completions::print(shell, RaftctlArgs::command()),
+        RaftctlCommand::Version => version::print(common.output),
+        RaftctlCommand::Demo(_) | RaftctlCommand::Dev(_) | RaftctlCommand::StateMachine(_) => {
+            CommandContext::on_localhost(common.output).and_then(|common| run_with_threads(&common, command))
         }
         command => saved_clusters::resolve(common, chosen).and_then(|mut common| {
-            if let Some(Forwarded { lacks_read }) = forwarded {
-                common.origin = Origin::Forwarded;
+            if let Some(PortForwardOptions { lacks_read }) = forwarded {
+                common.origin = EndpointOrigin::Forwarded;
                 common.lacks_read = lacks_read;
             }
             run_with_threads(&common, command)
@@ -84,11 +87,11 @@ fn is_on_command_line(matches: &ArgMatches, flag: &str) -> bool {
             .is_some_and(|(_, matches)| is_on_command_line(matches, flag))
 }
 
-fn run_with_threads(common: &Common, command: Command) -> Result<(), Failure> {
+fn run_with_threads(common: &CommandContext, command: RaftctlCommand) -> Result<(), CliError> {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return Err(Failure::failed(format!(
+            return Err(CliError::failed(format!(
                 "cannot start threads: {error}; see ulimit -u"
             )));
         }
@@ -101,81 +104,84 @@ fn run_with_threads(common: &Common, command: Command) -> Result<(), Failure> {
     result
 }
 
-async fn run(common: &Common, command: Command) -> Result<(), Failure> {
+async fn run(common: &CommandContext, command: RaftctlCommand) -> Result<(), CliError> {
     match command {
-        Command::Demo(demo) => demo::run(&demo).await,
-        Command::Dev(dev) => dev::run(&dev).await,
-        Command::Client(client) => client::run(common, &client).await,
-        Command::Submit(submit) => submit::run(common, &submit).await,
-        Command::Import(import) => import::run(common, &import).await,
-        Command::Query(query) => query::run(common, &query).await,
-        Command::Status(status) => status::run(common, &status).await,
-        Command::Explain(explain) => explain::run(common, &explain).await,
-        Command::Ui(ui) => ui::run(common, &ui).await,
-        Command::Health(health) => health::run(common, &health).await,
-        Command::Watch(watch) => watch::run(common, &watch).await,
-        Command::Get(get) => get::run(common, &get).await,
-        Command::Subjects(subjects) => subjects::run(common, &subjects).await,
-        Command::Verify(verify) => verify::run(common, &verify).await,
-        Command::Leader(LeaderCommand::Transfer { node, timeout }) => {
+        RaftctlCommand::Demo(demo) => demo::run(&demo).await,
+        RaftctlCommand::Dev(dev) => dev::run(&dev).await,
+        RaftctlCommand::Client(client) => client::run(common, &client).await,
+        RaftctlCommand::Submit(submit) => submit::run(common, &submit).await,
+        RaftctlCommand::Import(import) => import::run(common, &import).await,
+        RaftctlCommand::Query(query) => query::run(common, &query).await,
+        RaftctlCommand::Status(status) => status::run(common, &status).await,
+        RaftctlCommand::Explain(explain) => explain::run(common, &explain).await,
+        RaftctlCommand::Ui(ui) => ui::run(common, &ui).await,
+        RaftctlCommand::Health(health) => health::run(common, &health).await,
+        RaftctlCommand::Watch(watch) => watch::run(common, &watch).await,
+        RaftctlCommand::Get(get) => get::run(common, &get).await,
+        RaftctlCommand::Subjects(subjects) => subjects::run(common, &subjects).await,
+        RaftctlCommand::Verify(verify) => verify::run(common, &verify).await,
+        RaftctlCommand::Leader(LeaderCommand::Transfer { node, timeout }) => {
             leader::transfer(common, node, timeout).await
         }
-        Command::Parked(parked) => parked::run(common, &parked).await,
-        Command::Executor(executor) => executor::run(common, &executor).await,
-        Command::Member(command) => member::run(common, command).await,
-        Command::Consumer(consumer) => consumer::run(common, &consumer).await,
-        Command::Deliver(deliver) => deliver::run(common, &deliver).await,
-        Command::FeatureLevel(level) => feature_level::run(common, &level).await,
-        Command::Erase(erase) => erase::run(common, &erase).await,
-        Command::History(command) => history::run(common, &command).await,
-        Command::Snapshot(command) => snapshot::run(common, command).await,
-        Command::Archive(archive) => archive::run(common, *archive).await,
-        Command::StateMachine(command) => state_machine::run(common.output, &command).await,
-        Command::Bench(bench) => bench::run(common, &bench).await,
-        Command::Context(_) | Command::Cert(_) | Command::Completions { .. } | Command::Version => Ok(()),
+        RaftctlCommand::Parked(parked) => parked::run(common, &parked).await,
+        RaftctlCommand::Executor(executor) => executor::run(common, &executor).await,
+        RaftctlCommand::Member(command) => member::run(common, command).await,
+        RaftctlCommand::Consumer(consumer) => consumer::run(common, &consumer).await,
+        RaftctlCommand::Deliver(deliver) => deliver::run(common, &deliver).await,
+        RaftctlCommand::FeatureLevel(level) => feature_level::run(common, &level).await,
+        RaftctlCommand::Erase(erase) => erase::run(common, &erase).await,
+        RaftctlCommand::History(command) => history::run(common, &command).await,
+        RaftctlCommand::Snapshot(command) => snapshot::run(common, command).await,
+        RaftctlCommand::Archive(archive) => archive::run(common, *archive).await,
+        RaftctlCommand::StateMachine(command) => state_machine::run(common.output, &command).await,
+        RaftctlCommand::Bench(bench) => bench::run(common, &bench).await,
+        RaftctlCommand::Context(_)
+        | RaftctlCommand::Cert(_)
+        | RaftctlCommand::Completions { .. }
+        | RaftctlCommand::Version => Ok(()),
     }
 }
 
 /// The endpoints that a command waits for, and for how long; `None` if it uses no cluster, or fails soon without one.
-fn wait(common: &Common, command: &Command) -> Option<Wait> {
+fn wait(common: &CommandContext, command: &RaftctlCommand) -> Option<EndpointWait> {
     let nodes = &common.endpoints;
     let replicators = common.replicators.as_ref().unwrap_or(nodes);
     let (endpoints, limit) = match command {
         // The nodes of a demo start at the same time as its client.
-        Command::Client(_) if binary::is_part_of_demo() => return None,
-        Command::Client(_) | Command::Deliver(_) => return Wait::new(nodes, None),
-        Command::Submit(submit) => (nodes, submit.timeout),
-        Command::Import(import) => (nodes, import.timeout),
-        Command::Query(query) => (nodes, query.timeout),
-        Command::Health(health) => (nodes, health.wait_limit()?),
-        Command::Watch(watch) => (replicators, watch.timeout),
-        Command::Get(get) => (replicators, get.timeout),
-        Command::Subjects(subjects) => (replicators, subjects.timeout),
-        Command::Leader(LeaderCommand::Transfer { timeout, .. })
-        | Command::Snapshot(SnapshotCommand::Save { timeout, .. }) => (nodes, *timeout),
-        Command::Member(command) => (nodes, command.timeout()),
-        Command::Consumer(consumer) => (nodes, consumer.timeout),
-        Command::Erase(erase) => (nodes, erase.call_timeout()),
-        Command::Bench(_) => (nodes, Options::default().timeout),
-        Command::Demo(_)
-        | Command::Dev(_)
-        | Command::Status(_)
-        | Command::Explain(_)
-        | Command::Ui(_)
-        | Command::Verify(_)
-        | Command::Parked(_)
-        | Command::Executor(_)
-        | Command::FeatureLevel(_)
-        | Command::History(_)
-        | Command::Snapshot(_)
-        | Command::Archive(_)
-        | Command::StateMachine(_)
-        | Command::Context(_)
-        | Command::Cert(_)
-        | Command::Completions { .. }
-        | Command::Version => return None,
+        RaftctlCommand::Client(_) if binary::is_part_of_demo() => return None,
+        RaftctlCommand::Client(_) | RaftctlCommand::Deliver(_) => return EndpointWait::new(nodes, None),
+        RaftctlCommand::Submit(submit) => (nodes, submit.timeout),
+        RaftctlCommand::Import(import) => (nodes, import.timeout),
+        RaftctlCommand::Query(query) => (nodes, query.timeout),
+        RaftctlCommand::Health(health) => (nodes, health.wait_limit()?),
+        RaftctlCommand::Watch(watch) => (replicators, watch.timeout),
+        RaftctlCommand::Get(get) => (replicators, get.timeout),
+        RaftctlCommand::Subjects(subjects) => (replicators, subjects.timeout),
+        RaftctlCommand::Leader(LeaderCommand::Transfer { timeout, .. })
+        | RaftctlCommand::Snapshot(SnapshotCommand::Save { timeout, .. }) => (nodes, *timeout),
+        RaftctlCommand::Member(command) => (nodes, command.timeout()),
+        RaftctlCommand::Consumer(consumer) => (nodes, consumer.timeout),
+        RaftctlCommand::Erase(erase) => (nodes, erase.call_timeout()),
+        RaftctlCommand::Bench(_) => (nodes, Options::default().timeout),
+        RaftctlCommand::Demo(_)
+        | RaftctlCommand::Dev(_)
+        | RaftctlCommand::Status(_)
+        | RaftctlCommand::Explain(_)
+        | RaftctlCommand::Ui(_)
+        | RaftctlCommand::Verify(_)
+        | RaftctlCommand::Parked(_)
+        | RaftctlCommand::Executor(_)
+        | RaftctlCommand::FeatureLevel(_)
+        | RaftctlCommand::History(_)
+        | RaftctlCommand::Snapshot(_)
+        | RaftctlCommand::Archive(_)
+        | RaftctlCommand::StateMachine(_)
+        | RaftctlCommand::Context(_)
+        | RaftctlCommand::Cert(_)
+        | RaftctlCommand::Completions { .. }
+        | RaftctlCommand::Version => return None,
     };
-    Wait::new(endpoints, Some(limit))
+    EndpointWait::new(endpoints, Some(limit))
 }
 
 #[cfg(test)]
@@ -187,10 +193,10 @@ mod tests {
     #[test]
     fn commands_that_try_for_long_report_their_endpoints() {
         let wait_of = |line: &str| {
-            let Arguments { common, command } = Arguments::try_parse_from(line.split(' ')).unwrap();
-            let common = Common {
+            let RaftctlArgs { common, command } = RaftctlArgs::try_parse_from(line.split(' ')).unwrap();
+            let common = CommandContext {
                 replicators: common.replicators,
-                ..Common::on_localhost(common.output).unwrap()
+                ..CommandContext::on_localhost(common.output).unwrap()
             };
             wait(&common, &command)
         };

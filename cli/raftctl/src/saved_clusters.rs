@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{
-    common::{Common, Endpoints, Origin},
+    common::{CommandContext, EndpointList, EndpointOrigin},
     credentials::CredentialFlags,
-    failure::Failure,
+    failure::CliError,
     flags::CommonFlags,
 };
 
@@ -23,18 +23,18 @@ pub(crate) const FILE_VARIABLE: &str = "RAFTCTL_CONFIG";
 
 /// The content of the file. Fields of later versions are kept.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(crate) struct SavedClusters {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
     #[serde(default)]
-    pub(crate) contexts: BTreeMap<String, Context>,
+    pub(crate) contexts: BTreeMap<String, SavedClusterContext>,
     #[serde(flatten)]
     other: Map<String, Value>,
 }
 
 /// The addresses of a cluster, and how to connect to it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Context {
+pub(crate) struct SavedClusterContext {
     pub(crate) endpoints: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replicators: Vec<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Context {
 
 /// The flags that the command line itself contains. The others may have their values from variables.
 #[derive(Clone, Debug)]
-pub(crate) struct Chosen {
+pub(crate) struct ExplicitFlags {
     pub(crate) context: bool,
     pub(crate) endpoints: bool,
     pub(crate) replicators: bool,
@@ -55,9 +55,9 @@ pub(crate) struct Chosen {
 
 /// Finds the cluster of a command: the addresses in its flags or variables, a saved cluster, or this host. `--context` replaces
 /// variables, and contradicts `--endpoints`.
-pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Failure> {
+pub(crate) fn resolve(flags: CommonFlags, chosen: ExplicitFlags) -> Result<CommandContext, CliError> {
     if chosen.context && chosen.endpoints {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "--context and --endpoints may refer to different clusters: give only one of them",
         ));
     }
@@ -72,9 +72,9 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     if let Some(endpoints) = &endpoints
         && !chosen.context
     {
-        return Ok(Common {
+        return Ok(CommandContext {
             endpoints: endpoints.clone(),
-            origin: Origin::Chosen,
+            origin: EndpointOrigin::Chosen,
             replicators,
             credentials: credentials.credentials()?,
             lacks_read: false,
@@ -85,20 +85,20 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     let file = ContextFile::find();
     let saved = match &file {
         Some(file) => file.read()?,
-        None => Saved::default(),
+        None => SavedClusters::default(),
     };
     let Some(name) = context.or(saved.current) else {
-        return Ok(Common {
+        return Ok(CommandContext {
             replicators,
             credentials: credentials.credentials()?,
-            ..Common::on_localhost(output)?
+            ..CommandContext::on_localhost(output)?
         });
     };
     let Some(context) = saved.contexts.get(&name) else {
         return Err(unknown(&name, &saved.contexts));
     };
     let invalid = |error: String| {
-        Failure::usage(format!(
+        CliError::usage(format!(
             "the saved cluster {name} is invalid: {error}; save it again"
         ))
     };
@@ -109,12 +109,12 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     };
     let parse = |list: &[String]| {
         Endpoint::parse_list(&list.join(","))
-            .map(Endpoints)
+            .map(EndpointList)
             .map_err(invalid)
     };
-    Ok(Common {
+    Ok(CommandContext {
         endpoints: parse(&context.endpoints)?,
-        origin: Origin::Chosen,
+        origin: EndpointOrigin::Chosen,
         replicators: match replicators {
             Some(replicators) if !chosen.context || chosen.replicators => Some(replicators),
             _ if context.replicators.is_empty() => None,
@@ -127,14 +127,14 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     })
 }
 
-pub(crate) fn unknown(name: &str, contexts: &BTreeMap<String, Context>) -> Failure {
+pub(crate) fn unknown(name: &str, contexts: &BTreeMap<String, SavedClusterContext>) -> CliError {
     let names: Vec<&str> = contexts.keys().map(String::as_str).collect();
     let names = if names.is_empty() {
         "none is saved".to_owned()
     } else {
         format!("there are {}", names.join(", "))
     };
-    Failure::usage(format!(
+    CliError::usage(format!(
         "no cluster is saved as {name:?}: {names}; save it with `raftctl context save NAME --endpoints HOST:PORT,...`"
     ))
 }
@@ -158,7 +158,7 @@ impl ContextFile {
         file.map(Self)
     }
 
-    pub(crate) fn read(&self) -> Result<Saved, Failure> {
+    pub(crate) fn read(&self) -> Result<SavedClusters, CliError> {
         let file = self.0.display();
         let text = match fs::read(&self.0) {
             Ok(text) => text,
@@ -168,16 +168,16 @@ impl ContextFile {
                     io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
                 ) =>
             {
-                return Ok(Saved::default());
+                return Ok(SavedClusters::default());
             }
             Err(error) => {
-                return Err(Failure::usage(format!(
+                return Err(CliError::usage(format!(
                     "cannot read the saved clusters in {file}: {error}; check its permissions, or give --endpoints"
                 )));
             }
         };
         serde_json::from_slice(&text).map_err(|error| {
-            Failure::usage(format!(
+            CliError::usage(format!(
                 "the saved clusters in {file} are invalid at line {}, column {}; correct the file, or give --endpoints; if you can lose \
                  all saved clusters, delete the file",
                 error.line(),
@@ -187,7 +187,7 @@ impl ContextFile {
     }
 
     /// Replaces the file at once, so that no reader sees a part of it.
-    pub(crate) fn write(&self, saved: &Saved) -> Result<(), Failure> {
+    pub(crate) fn write(&self, saved: &SavedClusters) -> Result<(), CliError> {
         let directory = self.0.parent().unwrap_or(Path::new("."));
         let written = (|| {
             fs::create_dir_all(directory)?;
@@ -198,7 +198,7 @@ impl ContextFile {
             io::Result::Ok(())
         })();
         written.map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot write {}: {error}; see {FILE_VARIABLE} for another place",
                 self.0.display()
             ))

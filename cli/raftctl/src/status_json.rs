@@ -9,25 +9,25 @@ use crate::text;
 
 /// Fields in the order in which they were added, which a [`Value`] does not keep.
 #[derive(Default)]
-pub(crate) struct Object(Vec<(&'static str, Field)>);
+pub(crate) struct OrderedJsonObject(Vec<(&'static str, OrderedJsonValue)>);
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Field {
+enum OrderedJsonValue {
     Value(Value),
-    Object(Object),
-    List(Vec<Object>),
+    Object(OrderedJsonObject),
+    List(Vec<OrderedJsonObject>),
 }
 
-impl Serialize for Object {
+impl Serialize for OrderedJsonObject {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, field)| (name, field)))
     }
 }
 
-impl Object {
+impl OrderedJsonObject {
     /// Adds a field, unless it is `None`.
-    fn field(mut self, name: &'static str, field: Option<Field>) -> Self {
+    fn field(mut self, name: &'static str, field: Option<OrderedJsonValue>) -> Self {
         self.0.extend(field.map(|field| (name, field)));
         self
     }
@@ -38,17 +38,17 @@ impl Object {
     }
 
     fn optional(self, name: &'static str, value: Option<impl Into<Value>>) -> Self {
-        self.field(name, value.map(|value| Field::Value(value.into())))
+        self.field(name, value.map(|value| OrderedJsonValue::Value(value.into())))
     }
 
     fn list(self, name: &'static str, objects: impl Iterator<Item = Self>) -> Self {
-        self.field(name, Some(Field::List(objects.collect())))
+        self.field(name, Some(OrderedJsonValue::List(objects.collect())))
     }
 }
 
 /// The response of an endpoint.
-pub(crate) fn node(node: &Observation) -> Object {
-    let object = Object::default()
+pub(crate) fn node(node: &Observation) -> OrderedJsonObject {
+    let object = OrderedJsonObject::default()
         .with("endpoint", node.endpoint.as_str())
         .optional("unreachable", node.silence().map(|_| node.error()))
         .optional("unreachable_node", node.unreachable_node)
@@ -57,23 +57,23 @@ pub(crate) fn node(node: &Observation) -> Object {
     node.status.iter().fold(object, with_status)
 }
 
-fn with_status(object: Object, status: &NodeStatus) -> Object {
+fn with_status(object: OrderedJsonObject, status: &NodeStatus) -> OrderedJsonObject {
     let voters = member::configuration(status).iter().filter(|member| member.voter);
     let unreachable = status.unreachable.iter().map(|other| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("node", other.node)
             .with("member_id", text::id(other.member_id))
             .with("peer_address", other.peer_address.as_str())
             .with("message", other.message.as_str())
     });
     let snapshot_failure = status.snapshot_failure.as_ref().map(|failure| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("message", failure.message.as_str())
             .with("attempts", failure.attempts)
     });
     let wait = status.feature_level_wait.as_ref().map(level_wait);
     let followers = member::followers(status).map(|follower| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("node", follower.node)
             .with("feature_level_min", follower.feature_level_min)
             .with("feature_level_max", follower.feature_level_max)
@@ -97,7 +97,9 @@ fn with_status(object: Object, status: &NodeStatus) -> Object {
         .with("executed_index", member::executed_index(status))
         .field(
             "executor",
-            member::executor(status).map(executor).map(Field::Object),
+            member::executor(status)
+                .map(executor)
+                .map(OrderedJsonValue::Object),
         )
         .with("voters", voters.count())
         .with("ready", status.ready)
@@ -111,7 +113,7 @@ fn with_status(object: Object, status: &NodeStatus) -> Object {
         .with("snapshot_index", status.snapshot_index)
         .with("snapshot_bytes", status.snapshot_bytes)
         .with("log_full", status.log_full)
-        .field("snapshot_failure", snapshot_failure.map(Field::Object))
+        .field("snapshot_failure", snapshot_failure.map(OrderedJsonValue::Object))
         .with("disk_stalled", status.disk_stalled)
         .with("tls_peers", status.tls_peers.as_str())
         .with("tls_clients", status.tls_clients.as_str())
@@ -123,7 +125,7 @@ fn with_status(object: Object, status: &NodeStatus) -> Object {
         .with("feature_level_max", status.feature_level_max)
         .field(
             "feature_level_wait",
-            Some(wait.map_or(Field::Value(Value::Null), Field::Object)),
+            Some(wait.map_or(OrderedJsonValue::Value(Value::Null), OrderedJsonValue::Object)),
         )
         .with(
             "replicator_feature_level",
@@ -145,34 +147,34 @@ fn with_status(object: Object, status: &NodeStatus) -> Object {
         .with("history", serde_json::json!(status.history.map(Report::from)))
 }
 
-/// The copies of the history; `None` if no member that answers keeps all operations.
-pub(crate) fn copies(situation: &Situation<'_>) -> Option<Object> {
-    let copies = situation.copies();
+/// The copies of the history; `None` if no member that responds keeps all operations.
+pub(crate) fn copies(health: &Situation<'_>) -> Option<OrderedJsonObject> {
+    let copies = health.copies();
     let whole = copies.whole();
-    let object = Object::default()
+    let object = OrderedJsonObject::default()
         .with("first_index", copies.first_index()?)
-        .with("members", situation.configuration.len())
+        .with("members", health.configuration.len())
         .with("whole_copies", whole.len())
         .with("whole_nodes", whole)
         .with("unknown_nodes", copies.unknown());
     Some(object)
 }
 
-fn executor(executor: &ExecutorStatus) -> Object {
+fn executor(executor: &ExecutorStatus) -> OrderedJsonObject {
     let failure = executor.failure.as_ref().map(|failure| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("index", failure.index)
             .with("message", failure.message.as_str())
             .with("attempts", failure.attempts)
     });
     let restore = executor.restore.map(|restore| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("index", restore.index)
             .with("received_bytes", restore.received_bytes)
             .with("total_bytes", restore.total_bytes)
     });
     let parking = executor.parking.as_ref().map(|parking| {
-        Object::default()
+        OrderedJsonObject::default()
             .with("operations", parking.operations)
             .with("given_up", parking.given_up)
             .with("bytes", parking.bytes)
@@ -180,19 +182,19 @@ fn executor(executor: &ExecutorStatus) -> Object {
             .with("full", parking.full)
             .with("unavailable", parking.unavailable.as_str())
     });
-    Object::default()
+    OrderedJsonObject::default()
         .with("kind", executor.kind.as_str())
         .with("connected", executor.connected)
         .with("stopped", executor.stopped)
         .with("skipped_operations", executor.skipped_operations)
         .with("on_leader", executor.on_leader)
-        .field("failure", failure.map(Field::Object))
-        .field("restore", restore.map(Field::Object))
-        .field("parking", parking.map(Field::Object))
+        .field("failure", failure.map(OrderedJsonValue::Object))
+        .field("restore", restore.map(OrderedJsonValue::Object))
+        .field("parking", parking.map(OrderedJsonValue::Object))
 }
 
 /// Why a leader does not raise the feature level.
-pub(crate) fn level_wait(wait: &FeatureLevelWait) -> Object {
+pub(crate) fn level_wait(wait: &FeatureLevelWait) -> OrderedJsonObject {
     let kind = match wait.kind() {
         FeatureLevelWaitKind::Unspecified => "unknown",
         FeatureLevelWaitKind::NoAnswer => "no-answer",
@@ -203,7 +205,7 @@ pub(crate) fn level_wait(wait: &FeatureLevelWait) -> Object {
         FeatureLevelWaitKind::Command => "command",
         FeatureLevelWaitKind::Raising => "raising",
     };
-    Object::default()
+    OrderedJsonObject::default()
         .with("kind", kind)
         .with("node", known(wait.node))
         .with("remaining_milliseconds", wait.remaining_milliseconds)

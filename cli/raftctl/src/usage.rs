@@ -1,4 +1,4 @@
-//! Answers to invalid usage: one line with a suggestion, or the help where a command is missing.
+//! Reports invalid usage: one line with a suggestion, or the help where a command is missing.
 
 use std::{io::Write as _, process::ExitCode};
 
@@ -12,8 +12,8 @@ use raftlog_process::exit;
 use raftlog_tls::secrets::shown_value;
 
 use crate::{
-    commands::Arguments,
-    failure::{Failure, USAGE},
+    commands::RaftctlArgs,
+    failure::{CliError, USAGE},
 };
 
 /// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
@@ -39,7 +39,7 @@ const SYNONYMS: [(&str, &[&str]); 11] = [
 
 /// The commands and groups that may be suggested for a similar word, by their last word. The others remove or overwrite something, cannot
 /// be undone, or fill the log with test data. People run what is suggested, so a new command is left out until it is listed.
-const HARMLESS: [&str; 41] = [
+const SAFE_SUGGESTIONS: [&str; 41] = [
     "add",
     "archive",
     "ca",
@@ -84,7 +84,7 @@ const HARMLESS: [&str; 41] = [
 ];
 
 /// Flags that are never suggested for a similar one: they turn a check off, widen a command, or delete.
-const DRASTIC_FLAGS: [&str; 7] = [
+const DANGEROUS_FLAGS: [&str; 7] = [
     "--all",
     "--all-subjects",
     "--force",
@@ -101,7 +101,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
         let _ = write!(anstream::stdout(), "{}", help.ansi());
         return ExitCode::from(USAGE);
     }
-    Failure::usage(describe(error)).report()
+    CliError::usage(describe(error)).report()
 }
 
 /// The help of `raftctl`, or of a group such as `raftctl member`, if the error is that no command follows.
@@ -110,7 +110,7 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Some(error.render()),
         // clap reports this kind instead if a flag or its environment variable is given.
         ErrorKind::MissingSubcommand => {
-            let mut all = Arguments::command();
+            let mut all = RaftctlArgs::command();
             all.build();
             let called = text(error, ContextKind::InvalidSubcommand).unwrap_or_default();
             let group = called.split(' ').nth(1);
@@ -137,9 +137,9 @@ fn describe(error: &clap::Error) -> String {
 
 fn message(error: &clap::Error) -> String {
     let is_drastic =
-        text(error, ContextKind::SuggestedArg).is_some_and(|flag| DRASTIC_FLAGS.contains(&&*flag));
+        text(error, ContextKind::SuggestedArg).is_some_and(|flag| DANGEROUS_FLAGS.contains(&&*flag));
     // `without_secrets` looks for secret flags only among the top-level flags, so the HTTP flags are added there.
-    let text = exit::without_secrets(&HttpFlags::augment_args(Arguments::command()), error);
+    let text = exit::without_secrets(&HttpFlags::augment_args(RaftctlArgs::command()), error);
     let lines: Vec<String> = text
         .lines()
         .map(str::trim)
@@ -177,7 +177,7 @@ fn unknown_command(error: &clap::Error, word: &str) -> String {
         Some(ContextValue::String(name)) => Some(name.clone()),
         _ => None,
     };
-    let similar = similar.filter(|name| HARMLESS.contains(&name.as_str()));
+    let similar = similar.filter(|name| SAFE_SUGGESTIONS.contains(&name.as_str()));
     let similar = similar.map(|name| group.map_or(name.clone(), |group| format!("{group} {name}")));
     match synonym(group, word).or(similar) {
         Some(command) => format!("there is no command '{word}': try `raftctl {command}`"),
@@ -197,10 +197,10 @@ fn synonym(group: Option<&str>, word: &str) -> Option<String> {
     if group.is_some() {
         return None;
     }
-    let all = Arguments::command();
+    let all = RaftctlArgs::command();
     let mut groups = all.get_subcommands();
     // Users who type `delete` or `reset` are unlikely to mean a consumer.
-    let is_meant = |group: &str| group != "consumer" || HARMLESS.contains(&word);
+    let is_meant = |group: &str| group != "consumer" || SAFE_SUGGESTIONS.contains(&word);
     let found = groups.find(|group| group.find_subcommand(word).is_some() && is_meant(group.get_name()))?;
     Some(format!("{} {word}", found.get_name()))
 }
@@ -231,7 +231,7 @@ mod tests {
                 "promote",
             ),
         ] {
-            let help = missing_help(&Arguments::try_parse_from(arguments).unwrap_err());
+            let help = missing_help(&RaftctlArgs::try_parse_from(arguments).unwrap_err());
             let help = help.unwrap().to_string();
             assert!(
                 help.contains(usage) && help.contains(command),
@@ -267,7 +267,7 @@ mod tests {
             ("snapshot xyzzy", "no command 'xyzzy'; see"),
         ] {
             let arguments = std::iter::once("raftctl").chain(line.split(' '));
-            let message = describe(&Arguments::try_parse_from(arguments).unwrap_err());
+            let message = describe(&RaftctlArgs::try_parse_from(arguments).unwrap_err());
             assert!(message.contains(suggestion), "{line}: {message}");
         }
     }
@@ -281,13 +281,13 @@ mod tests {
         let others = [
             "delete", "del", "rm", "leave", "import", "load", "recover", "reset", "purge",
         ];
-        let all = Arguments::command();
+        let all = RaftctlArgs::command();
         let groups = all.get_subcommands().filter(|group| group.has_subcommands());
         for group in groups.map(|group| Some(group.get_name())).chain([None]) {
             for word in typos.iter().flatten().map(String::as_str).chain(others) {
                 let line = ["raftctl"].into_iter().chain(group).chain([word, "3"]);
                 // `consumer delete` and `import` are commands.
-                let Err(error) = Arguments::try_parse_from(line) else {
+                let Err(error) = RaftctlArgs::try_parse_from(line) else {
                     let commands = [(Some("consumer"), "delete"), (None, "import")];
                     assert!(commands.contains(&(group, word)), "{group:?} {word}");
                     continue;
@@ -300,17 +300,17 @@ mod tests {
                 );
             }
         }
-        let forced = Arguments::try_parse_from(["raftctl", "member", "remove", "3", "--for"]);
+        let forced = RaftctlArgs::try_parse_from(["raftctl", "member", "remove", "3", "--for"]);
         assert!(!describe(&forced.unwrap_err()).contains("--force"));
     }
 
     #[test]
     fn synonyms_stand_for_harmless_commands() {
         for (command, _) in SYNONYMS {
-            let help = Arguments::try_parse_from(format!("raftctl {command} --help").split(' '));
+            let help = RaftctlArgs::try_parse_from(format!("raftctl {command} --help").split(' '));
             assert_eq!(help.unwrap_err().kind(), ErrorKind::DisplayHelp, "{command}");
             assert!(
-                command.split(' ').all(|word| HARMLESS.contains(&word)),
+                command.split(' ').all(|word| SAFE_SUGGESTIONS.contains(&word)),
                 "{command}"
             );
         }
@@ -320,7 +320,7 @@ mod tests {
     fn an_invalid_url_is_not_repeated() {
         for flag in ["--http-url", "--http-proxy"] {
             let arguments = ["raftctl", "deliver", "a", flag, "hooks.example/token"];
-            let message = describe(&Arguments::try_parse_from(arguments).unwrap_err());
+            let message = describe(&RaftctlArgs::try_parse_from(arguments).unwrap_err());
             assert!(message.contains(flag) && !message.contains("token"), "{message}");
         }
     }
@@ -351,7 +351,7 @@ mod tests {
             (&["no-such-command"], "no-such-command"),
         ] {
             let all = std::iter::once(&"raftctl").chain(arguments);
-            let message = describe(&Arguments::try_parse_from(all).unwrap_err());
+            let message = describe(&RaftctlArgs::try_parse_from(all).unwrap_err());
             assert!(
                 message.contains(part) && !message.contains('\n') && message.ends_with("--help"),
                 "{arguments:?}: {message}"

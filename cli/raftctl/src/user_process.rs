@@ -12,14 +12,14 @@ use rustix::process::{Pid, Signal, WaitOptions};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// Kills a process group when its standard input is closed, so also when raftctl is killed.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$1""#;
 
 /// The command and the settings that start an instance of a state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Launch {
+pub(crate) struct StateMachineProcessSpec {
     /// The binary and its arguments.
     pub(crate) command: Vec<OsString>,
     /// An absolute path.
@@ -27,7 +27,7 @@ pub(crate) struct Launch {
     pub(crate) data: PathBuf,
 }
 
-impl Launch {
+impl StateMachineProcessSpec {
     /// The value of `STATE_MACHINE_LISTEN`.
     pub(crate) fn url(&self) -> String {
         format!("unix://{}", self.socket.display())
@@ -42,7 +42,7 @@ impl Launch {
         tokio::net::UnixStream::connect(&self.socket).await.is_ok()
     }
 
-    pub(crate) fn spawn(&self, stdout: Stdio, stderr: Stdio) -> io::Result<(Child, Group)> {
+    pub(crate) fn spawn(&self, stdout: Stdio, stderr: Stdio) -> io::Result<(Child, ProcessGroupGuard)> {
         let (binary, arguments) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         std::fs::create_dir_all(&self.data)?;
         // An earlier instance may have left it.
@@ -71,26 +71,26 @@ impl Launch {
             .process_group(0)
             .spawn()
             .ok();
-        Ok((child, Group { id, guard }))
+        Ok((child, ProcessGroupGuard { id, guard }))
     }
 }
 
 /// All processes of a command. When this is dropped, they are killed, and have released their files.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct ProcessGroupGuard {
     id: Pid,
     /// `None` on a host without a shell.
     guard: Option<std::process::Child>,
 }
 
-impl Group {
+impl ProcessGroupGuard {
     pub(crate) fn signal(&self, signal: Signal) {
         // An error means that all processes have ended.
         let _ = rustix::process::kill_process_group(self.id, signal);
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
         if let Some(mut guard) = self.guard.take() {
@@ -104,7 +104,7 @@ impl Drop for Group {
 }
 
 /// A directory for sockets, whose paths have at most 107 bytes. Other users cannot enter it: whoever connects can change the state.
-pub(crate) fn private_directory() -> Result<TempDir, Failure> {
+pub(crate) fn private_directory() -> Result<TempDir, CliError> {
     const PARENT_BYTES_MAX: usize = 64;
     let parent = Some(std::env::temp_dir())
         .filter(|parent| parent.is_absolute() && parent.as_os_str().len() <= PARENT_BYTES_MAX)
@@ -114,7 +114,7 @@ pub(crate) fn private_directory() -> Result<TempDir, Failure> {
         .permissions(std::fs::Permissions::from_mode(0o700))
         .tempdir_in(&parent)
         .map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot create a directory in {}: {error}; set TMPDIR to another directory",
                 parent.display()
             ))

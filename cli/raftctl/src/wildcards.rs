@@ -9,7 +9,7 @@ pub(crate) fn warn<'a>(filters: impl IntoIterator<Item = &'a String>) {
     }
 }
 
-/// Prints the hint for the filter of a consumer, which would otherwise wait for ever without a word.
+/// Prints the hint for the filter of a consumer, which would otherwise wait for ever without a message.
 pub(crate) fn warn_in_advance<'a>(filters: impl IntoIterator<Item = &'a String>) {
     if let Some(hint) = filters.into_iter().find_map(|filter| hint(filter)) {
         eprintln!("raftctl: probably nothing will match {hint}");

@@ -8,10 +8,10 @@ use raftlog_tls::ca::Purpose;
 use serde::Serialize;
 
 use crate::{
-    certificates::{CLIENTS, Directory, PEERS, names, shell},
-    failure::Failure,
+    certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote},
+    failure::CliError,
     flags::file_name,
-    output::{Format, Output},
+    output::{BufferedStdout, OutputFormat},
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -19,10 +19,10 @@ pub(crate) enum CertCommand {
     /// Create the certificate authorities (CAs)
     Ca {
         /// Names of the CAs, and of their files NAME.crt and NAME.key
-        #[arg(value_name = "NAME", default_values = [PEERS, CLIENTS], value_parser = file_name)]
+        #[arg(value_name = "NAME", default_values = [PEER_CA, CLIENT_CA], value_parser = file_name)]
         names: Vec<String>,
         #[command(flatten)]
-        files: CertFiles,
+        files: CertFileFlags,
     },
     /// Create a certificate
     Issue {
@@ -34,18 +34,18 @@ pub(crate) enum CertCommand {
         #[arg(value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
-        purpose: CertPurpose,
+        purpose: CertPurposeFlags,
         /// Name of the CA [default: client-ca for a client, otherwise peer-ca]
         #[arg(long, value_name = "NAME", value_parser = file_name)]
         ca: Option<String>,
         #[command(flatten)]
-        files: CertFiles,
+        files: CertFileFlags,
     },
 }
 
 #[derive(Clone, Copy, Debug, Args)]
 #[group(multiple = false)]
-pub(crate) struct CertPurpose {
+pub(crate) struct CertPurposeFlags {
     /// For a node and its replicator, which may do everything in the cluster
     #[arg(long)]
     member: bool,
@@ -57,7 +57,7 @@ pub(crate) struct CertPurpose {
     client: bool,
 }
 
-impl CertPurpose {
+impl CertPurposeFlags {
     fn get(self) -> Purpose {
         match self {
             Self { member: true, .. } => Purpose::Member,
@@ -69,7 +69,7 @@ impl CertPurpose {
 
 /// Where certificates are written.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct CertFiles {
+pub(crate) struct CertFileFlags {
     /// Directory of all files
     #[arg(long = "folder", value_name = "DIRECTORY", default_value = ".")]
     directory: PathBuf,
@@ -78,9 +78,9 @@ pub(crate) struct CertFiles {
     force: bool,
 }
 
-impl CertFiles {
-    fn directory(&self) -> Directory<'_> {
-        Directory {
+impl CertFileFlags {
+    fn directory(&self) -> CertificateDirectory<'_> {
+        CertificateDirectory {
             path: &self.directory,
             replaces: self.force,
         }
@@ -89,14 +89,14 @@ impl CertFiles {
 
 /// A certificate in the output.
 #[derive(Serialize)]
-struct Created {
+struct CreatedCertificateView {
     name: String,
     certificate: String,
     key: String,
 }
 
-impl Created {
-    fn new(directory: Directory<'_>, name: &str) -> Self {
+impl CreatedCertificateView {
+    fn new(directory: CertificateDirectory<'_>, name: &str) -> Self {
         Self {
             name: name.to_owned(),
             certificate: directory.certificate(name).display().to_string(),
@@ -105,14 +105,16 @@ impl Created {
     }
 }
 
-pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> {
+pub(crate) fn run(format: OutputFormat, command: &CertCommand) -> Result<(), CliError> {
     let (created, next) = match command {
         CertCommand::Ca { names, files } => {
             let directory = files.directory();
             for name in names {
-                directory.create_ca(name).map_err(Failure::failed)?;
+                directory.create_ca(name).map_err(CliError::failed)?;
             }
-            let created = names.iter().map(|name| Created::new(directory, name));
+            let created = names
+                .iter()
+                .map(|name| CreatedCertificateView::new(directory, name));
             let next = "keep the keys secret; next, for every node: raftctl cert issue --member NAME HOST...";
             (created.collect(), next.to_owned())
         }
@@ -126,12 +128,12 @@ pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> 
             let directory = files.directory();
             let purpose = purpose.get();
             let ca = ca.as_deref().unwrap_or(match purpose {
-                Purpose::Member | Purpose::Server => PEERS,
-                Purpose::Client => CLIENTS,
+                Purpose::Member | Purpose::Server => PEER_CA,
+                Purpose::Client => CLIENT_CA,
             });
-            issue(directory, purpose, name, hosts, ca).map_err(Failure::failed)?;
+            issue(directory, purpose, name, hosts, ca).map_err(CliError::failed)?;
             (
-                vec![Created::new(directory, name)],
+                vec![CreatedCertificateView::new(directory, name)],
                 next_step(directory, purpose, ca, name),
             )
         }
@@ -140,15 +142,15 @@ pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> 
 }
 
 fn issue(
-    directory: Directory<'_>,
+    directory: CertificateDirectory<'_>,
     purpose: Purpose,
     name: &str,
     hosts: &[String],
     ca: &str,
 ) -> anyhow::Result<()> {
-    if purpose == Purpose::Client && ca == PEERS {
+    if purpose == Purpose::Client && ca == PEER_CA {
         bail!(
-            "a client with a certificate of {PEERS} would be a member of the cluster, which may do everything: use --ca {CLIENTS}, or \
+            "a client with a certificate of {PEER_CA} would be a member of the cluster, which may do everything: use --ca {CLIENT_CA}, or \
              --member for a node"
         );
     }
@@ -160,11 +162,11 @@ fn issue(
     directory.issue(&ca, name, &hosts, purpose)
 }
 
-fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
-    let certificate = shell(&directory.certificate(name));
-    let key = shell(&directory.key(name));
-    let peers = if purpose == Purpose::Client { PEERS } else { ca };
-    let [peers, clients] = [peers, CLIENTS].map(|ca| shell(&directory.certificate(ca)));
+fn next_step(directory: CertificateDirectory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
+    let certificate = shell_quote(&directory.certificate(name));
+    let key = shell_quote(&directory.key(name));
+    let peers = if purpose == Purpose::Client { PEER_CA } else { ca };
+    let [peers, clients] = [peers, CLIENT_CA].map(|ca| shell_quote(&directory.certificate(ca)));
     match purpose {
         Purpose::Member => format!(
             "start raft-node and raft-replicator with: --tls-cert {certificate} --tls-key {key} --tls-ca {peers} --client-ca {clients} \
@@ -181,13 +183,14 @@ fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -
     }
 }
 
-fn print(format: Format, created: &Vec<Created>, next: &str) -> Result<(), Failure> {
-    let lines = |line: fn(&Created) -> String| created.iter().map(line).collect::<Vec<_>>().join("\n");
+fn print(format: OutputFormat, created: &Vec<CreatedCertificateView>, next: &str) -> Result<(), CliError> {
+    let lines =
+        |line: fn(&CreatedCertificateView) -> String| created.iter().map(line).collect::<Vec<_>>().join("\n");
     let table = || {
         let files = lines(|created| format!("created {} and {}", created.certificate, created.key));
         format!("{files}\n{next}")
     };
-    Output::stdout().result(format, created, table, || {
+    BufferedStdout::stdout().result(format, created, table, || {
         lines(|created| created.certificate.clone())
     })
 }
@@ -203,19 +206,19 @@ mod tests {
     #[test]
     fn certificates_are_created_once_and_keys_are_private() {
         let path = tempfile::tempdir().unwrap();
-        let directory = Directory {
+        let directory = CertificateDirectory {
             path: path.path(),
             replaces: false,
         };
-        let error = issue(directory, Purpose::Member, "node1", &[], PEERS).unwrap_err();
+        let error = issue(directory, Purpose::Member, "node1", &[], PEER_CA).unwrap_err();
         assert!(error.to_string().contains("raftctl cert ca"), "{error}");
-        for name in [PEERS, CLIENTS] {
+        for name in [PEER_CA, CLIENT_CA] {
             directory.create_ca(name).unwrap();
         }
         for (purpose, name, ca) in [
-            (Purpose::Member, "node1", PEERS),
-            (Purpose::Server, "demo", PEERS),
-            (Purpose::Client, "ops", CLIENTS),
+            (Purpose::Member, "node1", PEER_CA),
+            (Purpose::Server, "demo", PEER_CA),
+            (Purpose::Client, "ops", CLIENT_CA),
         ] {
             issue(directory, purpose, name, &["a.example".to_owned()], ca).unwrap();
             key_pair(&directory.certificate(name), &directory.key(name)).unwrap();
@@ -225,14 +228,14 @@ mod tests {
             let error = issue(directory, purpose, name, &[], ca).unwrap_err();
             assert!(error.to_string().contains("--force"), "{error}");
             assert_eq!(fs::read(directory.key(name)).unwrap(), before);
-            let forced = Directory {
+            let forced = CertificateDirectory {
                 replaces: true,
                 ..directory
             };
             issue(forced, purpose, name, &[], ca).unwrap();
             assert_ne!(fs::read(directory.key(name)).unwrap(), before);
         }
-        let error = issue(directory, Purpose::Client, "shop", &[], PEERS).unwrap_err();
+        let error = issue(directory, Purpose::Client, "shop", &[], PEER_CA).unwrap_err();
         assert!(error.to_string().contains("would be a member"), "{error}");
         let member = ca_certificates(&directory.certificate("node1")).unwrap();
         let names = raftlog_tls::Names::of(&member[0]).unwrap();

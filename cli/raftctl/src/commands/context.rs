@@ -5,11 +5,11 @@ use raftlog_client::Endpoint;
 use serde::Serialize;
 
 use crate::{
-    common::Endpoints,
-    failure::Failure,
+    common::EndpointList,
+    failure::CliError,
     flags::{CommonFlags, file_name},
-    output::{Output, table},
-    saved_clusters::{ContextFile, FILE_VARIABLE, Saved, unknown},
+    output::{BufferedStdout, table},
+    saved_clusters::{ContextFile, FILE_VARIABLE, SavedClusters, unknown},
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -38,16 +38,16 @@ pub(crate) enum ContextCommand {
 
 /// A saved cluster in the output.
 #[derive(Serialize)]
-struct View<'a> {
+struct SavedClusterView<'a> {
     name: &'a str,
     in_use: bool,
     endpoints: &'a [String],
     replicators: &'a [String],
 }
 
-pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Failure> {
+pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), CliError> {
     let context_file = ContextFile::find().ok_or_else(|| {
-        Failure::failed(format!(
+        CliError::failed(format!(
             "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
         ))
     })?;
@@ -56,7 +56,7 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
         ContextCommand::List => return list(flags, &saved),
         ContextCommand::Save { name } => {
             let Some(endpoints) = &flags.endpoints else {
-                return Err(Failure::usage(
+                return Err(CliError::usage(
                     "give the addresses of the cluster: raftctl context save NAME --endpoints HOST:PORT,...",
                 ));
             };
@@ -64,10 +64,10 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
                 let scheme = if endpoint.is_tls() { "https://" } else { "" };
                 format!("{scheme}{endpoint}")
             };
-            let texts = |list: &Endpoints| list.iter().map(text).collect();
+            let texts = |list: &EndpointList| list.iter().map(text).collect();
             flags.credentials.clone().credentials()?;
             let tls = flags.credentials.clone().absolute().map_err(|error| {
-                Failure::failed(format!(
+                CliError::failed(format!(
                     "cannot find the working directory: {error}; give absolute paths"
                 ))
             })?;
@@ -102,14 +102,14 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
         }
     };
     context_file.write(&saved)?;
-    Output::stdout().result(flags.output, &message, || message.clone(), || message.clone())
+    BufferedStdout::stdout().result(flags.output, &message, || message.clone(), || message.clone())
 }
 
-fn list(flags: &CommonFlags, saved: &Saved) -> Result<(), Failure> {
-    let views: Vec<View> = saved
+fn list(flags: &CommonFlags, saved: &SavedClusters) -> Result<(), CliError> {
+    let views: Vec<SavedClusterView> = saved
         .contexts
         .iter()
-        .map(|(name, context)| View {
+        .map(|(name, context)| SavedClusterView {
             name,
             in_use: saved.current.as_ref() == Some(name),
             endpoints: &context.endpoints,
@@ -124,5 +124,5 @@ fn list(flags: &CommonFlags, saved: &Saved) -> Result<(), Failure> {
         table(&["", "NAME", "ENDPOINTS"], rows.collect())
     };
     let names = || views.iter().map(|view| view.name).collect::<Vec<_>>().join("\n");
-    Output::stdout().result(flags.output, &views, render, names)
+    BufferedStdout::stdout().result(flags.output, &views, render, names)
 }

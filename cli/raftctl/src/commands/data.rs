@@ -8,27 +8,27 @@ use std::{
 use raftlog_storage::{FileDisk, identity::Identity};
 use tempfile::TempDir;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
-pub(super) enum Data {
-    Kept(PathBuf),
+pub(super) enum LocalDataDirectory {
+    Persistent(PathBuf),
     Temporary(TempDir),
 }
 
-impl Data {
+impl LocalDataDirectory {
     /// Without a `directory`, creates a temporary one whose name begins with `prefix`.
-    pub(super) fn prepare(directory: Option<&Path>, prefix: &str) -> Result<Self, Failure> {
+    pub(super) fn prepare(directory: Option<&Path>, prefix: &str) -> Result<Self, CliError> {
         let Some(directory) = directory else {
             let created = tempfile::Builder::new().prefix(prefix).tempdir();
             return created.map(Self::Temporary).map_err(|error| {
-                Failure::failed(format!(
+                CliError::failed(format!(
                     "cannot create a temporary directory: {error}; choose a directory with --data-dir"
                 ))
             });
         };
         match std::fs::create_dir_all(directory) {
-            Ok(()) => Ok(Self::Kept(directory.to_owned())),
-            Err(error) => Err(Failure::failed(format!(
+            Ok(()) => Ok(Self::Persistent(directory.to_owned())),
+            Err(error) => Err(CliError::failed(format!(
                 "cannot create the directory {}: {error}; choose another --data-dir",
                 directory.display()
             ))),
@@ -37,19 +37,19 @@ impl Data {
 
     pub(super) fn path(&self) -> &Path {
         match self {
-            Self::Kept(directory) => directory,
+            Self::Persistent(directory) => directory,
             Self::Temporary(directory) => directory.path(),
         }
     }
 
     /// Fails or warns if there is a log in another place than the subdirectory `node`, as after a restore into the directory itself. The
     /// command would otherwise overlook that log.
-    pub(super) fn check_layout(&self, node: &str) -> Result<(), Failure> {
+    pub(super) fn check_layout(&self, node: &str) -> Result<(), CliError> {
         let root = self.path();
         let own = root.join(node);
         let unused = match (has_server_data(root), has_server_data(&own)) {
             (true, false) => {
-                return Err(Failure::failed(format!(
+                return Err(CliError::failed(format!(
                     "{} is the data directory of a single server, such as a restored node, and this command would start an empty log \
                      next to it: move a node's files to {}, or choose another --data-dir",
                     root.display(),
@@ -89,13 +89,13 @@ impl Data {
         Some(Identity::load(&mut disk).ok()??.node)
     }
 
-    pub(super) fn remove(self) -> Result<(), Failure> {
+    pub(super) fn remove(self) -> Result<(), CliError> {
         let Self::Temporary(directory) = self else {
             return Ok(());
         };
         let path = directory.path().to_owned();
         directory.close().map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot remove the temporary directory {}: {error}; remove it by hand",
                 path.display()
             ))

@@ -28,19 +28,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{data::Data, http_access::HttpAccess};
+use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
 use crate::{
     cluster_status,
-    failure::Failure,
-    output::Output,
-    user_process::{self, Group, Launch},
+    failure::CliError,
+    output::BufferedStdout,
+    user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
 };
 
 /// The interval between checks of whether the member is ready. It is short, because each test of an application starts a member.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Time limit for each answer of the node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after which the user hears that the state machine does not listen yet.
+/// Time limit for each response of the node.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which the user is warned that the state machine does not listen yet.
 const START_WARNING: Duration = Duration::from_secs(5);
 /// Time for the state machine to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +56,7 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    http_access: HttpAccess,
+    http_access: LocalHttpAccessFlags,
     /// Let clients erase operations with `raftctl erase`
     #[arg(long, conflicts_with = "state_machine")]
     allow_erasure: bool,
@@ -71,10 +71,10 @@ pub(crate) struct DevArgs {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
+pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
     let mut signals =
-        Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
-    let logging = logging::init_quiet().map_err(Failure::failed)?;
+        Signals::listen().map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
+    let logging = logging::init_quiet().map_err(CliError::failed)?;
     let service = raftlog_trace::Service {
         name: "raftctl-dev",
         node: None,
@@ -82,25 +82,25 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
     };
     let _tracing = raftlog_trace::start(service, None);
     // The node gets this very listener, so no other process can take a port that was picked.
-    let listener = http::bind("--listen", arguments.listen).map_err(Failure::failed)?;
+    let listener = http::bind("--listen", arguments.listen).map_err(CliError::failed)?;
     let mut own = listener
         .local_addr()
-        .map_err(|error| Failure::failed(format!("cannot determine the port of --listen: {error}")))?;
+        .map_err(|error| CliError::failed(format!("cannot determine the port of --listen: {error}")))?;
     if own.ip().is_unspecified() {
         own.set_ip(address::loopback());
     }
-    let data = Data::prepare(arguments.data_dir.as_deref(), "raftctl-dev-")?;
+    let data = LocalDataDirectory::prepare(arguments.data_dir.as_deref(), "raftctl-dev-")?;
     data.check_layout(NODE_DIRECTORY)?;
     let _lock = lock(data.path())?;
     let sockets = user_process::private_directory()?;
-    let member = Member {
+    let member = DevClusterMember {
         node: data.node_in(NODE_DIRECTORY).unwrap_or(1),
         address: own,
         data: data.path(),
         socket: sockets.path().join("replicator.sock"),
         http_access: &arguments.http_access,
         allow_erasure: arguments.allow_erasure,
-        state_machine: arguments.state_machine.then(|| Launch {
+        state_machine: arguments.state_machine.then(|| StateMachineProcessSpec {
             command: arguments.command.clone(),
             socket: sockets.path().join("state-machine.sock"),
             data: data.path().join("state-machine"),
@@ -132,7 +132,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
     result
 }
 
-struct Member<'a> {
+struct DevClusterMember<'a> {
     /// A restored directory may belong to another node than the first.
     node: u32,
     /// The address at which clients on this host reach the node.
@@ -140,19 +140,19 @@ struct Member<'a> {
     data: &'a Path,
     /// The socket on which the replicator serves the node.
     socket: PathBuf,
-    http_access: &'a HttpAccess,
+    http_access: &'a LocalHttpAccessFlags,
     allow_erasure: bool,
-    state_machine: Option<Launch>,
+    state_machine: Option<StateMachineProcessSpec>,
 }
 
-impl Member<'_> {
+impl DevClusterMember<'_> {
     /// Runs the node and the replicator until `stop` is dropped, or one of them fails.
     async fn serve(
         &self,
         listener: TcpListener,
         logging: &Logging,
         mut stop: oneshot::Receiver<()>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         // Each part starts only once the part that it uses is there. Otherwise it would print a warning, and try again only after a while.
         if let Some(launch) = &self.state_machine {
             tokio::select! {
@@ -167,19 +167,19 @@ impl Member<'_> {
             let result = raftlog_server::embedded(self.node_flags(), listener, logging, stop).await;
             drop(stop_replicator);
             // Without its sources: the text of each error already has its cause.
-            result.map_err(|error| Failure::failed(error.to_string()))
+            result.map_err(|error| CliError::failed(error.to_string()))
         };
-        tokio::try_join!(async { replicator.await.map_err(Failure::failed) }, node).map(|((), ())| ())
+        tokio::try_join!(async { replicator.await.map_err(CliError::failed) }, node).map(|((), ())| ())
     }
 
     /// Prints the address once an append would succeed.
-    async fn announce(&self) -> Result<(), Failure> {
-        let node = Endpoint::parse_list(&self.address.to_string()).map_err(Failure::failed)?;
+    async fn announce(&self) -> Result<(), CliError> {
+        let node = Endpoint::parse_list(&self.address.to_string()).map_err(CliError::failed)?;
         let client = Client::new(node, Options::default())?;
-        while !cluster_status::offer_all_features(&client, ANSWER_TIMEOUT).await {
+        while !cluster_status::offer_all_features(&client, RESPONSE_TIMEOUT).await {
             sleep(CHECK_INTERVAL).await;
         }
-        let mut output = Output::stdout();
+        let mut output = BufferedStdout::stdout();
         output.line(&format!(r#"{{"address": "{}"}}"#, self.address))?;
         output.flush()
     }
@@ -220,15 +220,15 @@ impl Member<'_> {
 }
 
 /// Keeps a second `dev` out of the directory. Node and replicator lock theirs too, but the state machine starts before them.
-fn lock(directory: &Path) -> Result<File, Failure> {
+fn lock(directory: &Path) -> Result<File, CliError> {
     let shown = directory.display();
     let file = File::open(directory).map_err(|error| {
-        Failure::failed(format!(
+        CliError::failed(format!(
             "cannot open the directory {shown}: {error}; choose another --data-dir"
         ))
     })?;
     match file.try_lock() {
-        Err(TryLockError::WouldBlock) => Err(Failure::failed(format!(
+        Err(TryLockError::WouldBlock) => Err(CliError::failed(format!(
             "data directory {shown} is in use by another raftctl dev: stop it, or choose another --data-dir"
         ))),
         // Some file systems cannot lock a directory. The locks of node and replicator still protect the log.
@@ -248,7 +248,7 @@ async fn wait_for(socket: &Path) {
 }
 
 /// Has no time limit, because the command may have to compile the state machine first.
-async fn wait_for_state_machine(launch: &Launch) {
+async fn wait_for_state_machine(launch: &StateMachineProcessSpec) {
     if timeout(START_WARNING, wait_for(&launch.socket)).await.is_err() {
         tracing::warn!(
             "still waiting for the state machine {}; check that it serves the address in STATE_MACHINE_LISTEN",
@@ -259,11 +259,11 @@ async fn wait_for_state_machine(launch: &Launch) {
 }
 
 /// Starts the state machine. All its output goes to stderr, because stdout has the address.
-fn start(launch: &Launch) -> Result<(Child, Group), Failure> {
+fn start(launch: &StateMachineProcessSpec) -> Result<(Child, ProcessGroupGuard), CliError> {
     launch
         .spawn(io::stderr().into(), io::stderr().into())
         .map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot start the state machine {}: {error}; check the command after --",
                 launch.binary()
             ))
@@ -271,13 +271,13 @@ fn start(launch: &Launch) -> Result<(Child, Group), Failure> {
 }
 
 /// Waits until the state machine ends, if there is one.
-async fn exit_of(machine: Option<&mut Child>) -> Failure {
+async fn exit_of(machine: Option<&mut Child>) -> CliError {
     let Some(child) = machine else {
         return pending().await;
     };
     let status = child.wait().await;
     let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-    Failure::failed(format!(
+    CliError::failed(format!(
         "the state machine has ended ({status}); see its output above"
     ))
 }

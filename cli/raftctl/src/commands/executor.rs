@@ -4,9 +4,9 @@ use clap::{Args, Subcommand};
 use raftlog_proto::v1::control_execution_request::Command;
 
 use crate::{
-    common::Common,
-    failure::Failure,
-    parking::{TargetArgs, Targets},
+    common::CommandContext,
+    failure::CliError,
+    parking::{ReplicatorTargetFlags, TargetReplicators},
 };
 
 #[derive(Clone, Debug, Args)]
@@ -14,7 +14,7 @@ pub(crate) struct ExecutorArgs {
     #[command(subcommand)]
     command: ExecutorCommand,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ReplicatorTargetFlags,
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]
@@ -31,8 +31,8 @@ enum ExecutorCommand {
     },
 }
 
-pub(crate) async fn run(common: &Common, arguments: &ExecutorArgs) -> Result<(), Failure> {
-    let targets = Targets::find(common, &arguments.target).await?;
+pub(crate) async fn run(common: &CommandContext, arguments: &ExecutorArgs) -> Result<(), CliError> {
+    let targets = TargetReplicators::find(common, &arguments.target).await?;
     let (command, sentence) = match arguments.command {
         ExecutorCommand::Resume => (Command::Resume(true), "Resumed execution".to_owned()),
         ExecutorCommand::Skip { index } => (Command::Skip(index), format!("Skipped operation {index}")),

@@ -9,17 +9,17 @@ use serde::Serialize;
 
 use crate::{
     cluster_status::EVENT_STORE_LEVEL,
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::duration,
-    output::{Output, table},
-    status_json::{self, Object, known},
-    survey::Survey,
+    output::{BufferedStdout, table},
+    status_collector::ClusterStatusCollector,
+    status_json::{self, OrderedJsonObject, known},
     text,
 };
 
 /// Time limit for the status of each node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The effects of [`CHUNKS_LEVEL`] on a cluster that keeps all operations.
 const HISTORY_MOVES: [&str; 3] = [
@@ -52,19 +52,19 @@ enum FeatureLevelCommand {
 }
 
 #[derive(Serialize)]
-struct Levels {
+struct FeatureLevelsView {
     feature_level: u32,
     /// Why the level is below what a member supports, in one line.
     held_back: Option<String>,
     /// The same from the leader, for scripts.
-    feature_level_wait: Option<Object>,
-    members: Vec<MemberLevels>,
-    /// What a raise would now change for the history; one line each.
+    feature_level_wait: Option<OrderedJsonObject>,
+    members: Vec<MemberFeatureLevels>,
+    /// Effects on the history if the feature level were raised now; one line each.
     changes: &'static [&'static str],
 }
 
 #[derive(Serialize)]
-struct MemberLevels {
+struct MemberFeatureLevels {
     node: u32,
     /// 0 if it is unknown.
     feature_level_min: u32,
@@ -73,28 +73,28 @@ struct MemberLevels {
 }
 
 #[derive(Serialize)]
-struct Raised {
+struct RaisedLevelView {
     previous_level: u32,
     feature_level: u32,
-    /// What the raise changes for the history; one line each.
+    /// Effects of the raised feature level on the history; one line each.
     changes: &'static [&'static str],
 }
 
-pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &FeatureLevelArgs) -> Result<(), CliError> {
     match arguments.command {
         None | Some(FeatureLevelCommand::Raise { dry_run: true, .. }) => {
             crate::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
-            let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
+            let levels = fetch(&ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?)
                 .await
                 .ok_or_else(|| {
-                    Failure::failed(
+                    CliError::failed(
                         "no member of a cluster answered: check --endpoints, and see `raftctl status`",
                     )
                 })?;
             if arguments.command.is_some() {
                 announce(levels.changes);
             }
-            Output::stdout().result(
+            BufferedStdout::stdout().result(
                 common.output,
                 &levels,
                 || render(&levels),
@@ -105,11 +105,11 @@ pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result
     }
 }
 
-async fn fetch(survey: &Survey) -> Option<Levels> {
+async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
     let nodes = survey.nodes().await;
-    let situation = Situation::new(&nodes);
-    let leader = situation.leading();
-    // The later of these know better.
+    let health = Situation::new(&nodes);
+    let leader = health.leading();
+    // Later sources are more reliable, and override earlier ones.
     let silent = nodes
         .iter()
         .filter_map(|node| Some((node.unreachable_node?, (0, 0, None))));
@@ -123,7 +123,7 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
             ),
         )
     });
-    let answering = situation.members.iter().map(|it| {
+    let answering = health.members.iter().map(|it| {
         (
             it.node,
             (
@@ -136,23 +136,21 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
     let members: BTreeMap<_, _> = silent.chain(followers).chain(answering).collect();
     let members = members
         .into_iter()
-        .map(|(node, (min, max, replicator))| MemberLevels {
+        .map(|(node, (min, max, replicator))| MemberFeatureLevels {
             node,
             feature_level_min: min,
             feature_level_max: max,
             replicator_feature_level: replicator,
         });
-    let feature_level = situation.feature_level()?;
-    let members: Vec<MemberLevels> = members.collect();
-    let supports_chunks = |member: &MemberLevels| member.feature_level_max >= CHUNKS_LEVEL;
+    let feature_level = health.feature_level()?;
+    let members: Vec<MemberFeatureLevels> = members.collect();
+    let supports_chunks = |member: &MemberFeatureLevels| member.feature_level_max >= CHUNKS_LEVEL;
     let moves_history = feature_level < CHUNKS_LEVEL
         && members.iter().all(supports_chunks)
-        && situation.members.iter().any(|status| status.retain_all);
-    Some(Levels {
+        && health.members.iter().any(|status| status.retain_all);
+    Some(FeatureLevelsView {
         feature_level,
-        held_back: situation
-            .holdback(feature_level)
-            .map(|holdback| holdback.to_string()),
+        held_back: health.holdback(feature_level).map(|blocker| blocker.to_string()),
         feature_level_wait: leader
             .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
         members,
@@ -167,7 +165,7 @@ fn announce(changes: &[&str]) {
     }
 }
 
-fn render(levels: &Levels) -> String {
+fn render(levels: &FeatureLevelsView) -> String {
     let rows = levels.members.iter().map(|member| {
         let replicator = member
             .replicator_feature_level
@@ -186,9 +184,9 @@ fn render(levels: &Levels) -> String {
     }
 }
 
-async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
-    let client = common.client_within(timeout)?;
-    let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?).await;
+async fn raise(common: &CommandContext, timeout: Duration) -> Result<(), CliError> {
+    let client = common.client_with_timeout(timeout)?;
+    let levels = fetch(&ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?).await;
     let changes = levels.as_ref().map(|levels| levels.changes).unwrap_or_default();
     let members = levels.map(|levels| levels.members).unwrap_or_default();
     // Such a node does not know the call.
@@ -196,26 +194,26 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
         .iter()
         .find(|member| (1..EVENT_STORE_LEVEL).contains(&member.feature_level_max))
     {
-        return Err(Failure::refused(format!(
+        return Err(CliError::rejected(format!(
             "cannot raise the feature level: node {} supports only level {}; upgrade it and its replicator first",
             old.node, old.feature_level_max
         )));
     }
-    let answer = client.raise_feature_level().await?;
+    let response = client.raise_feature_level().await?;
     // An old leader takes its own highest level for the goal, and so reports success.
     let has_newer_member = members
         .iter()
-        .any(|member| member.feature_level_max > answer.level);
-    if answer.level == answer.previous_level && has_newer_member {
-        return Err(Failure::refused(format!(
+        .any(|member| member.feature_level_max > response.level);
+    if response.level == response.previous_level && has_newer_member {
+        return Err(CliError::rejected(format!(
             "cannot raise the feature level: the leader supports only level {}; upgrade all nodes and replicators first",
-            answer.level
+            response.level
         )));
     }
-    let raised = Raised {
-        previous_level: answer.previous_level,
-        feature_level: answer.level,
-        changes: if answer.level >= CHUNKS_LEVEL {
+    let raised = RaisedLevelView {
+        previous_level: response.previous_level,
+        feature_level: response.level,
+        changes: if response.level >= CHUNKS_LEVEL {
             changes
         } else {
             &[]
@@ -226,7 +224,7 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
         (previous, level) if previous == level => format!("The feature level is already {level}"),
         (previous, level) => format!("Raised the feature level from {previous} to {level}"),
     };
-    Output::stdout().result(common.output, &raised, sentence, || {
+    BufferedStdout::stdout().result(common.output, &raised, sentence, || {
         raised.feature_level.to_string()
     })
 }

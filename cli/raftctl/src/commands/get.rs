@@ -6,11 +6,11 @@ use clap::Args;
 use raftlog_client::Options;
 
 use crate::{
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::duration,
     logged_operation,
-    output::{Output, Records},
+    output::{BufferedStdout, RecordPrinter},
     replicators,
 };
 
@@ -27,7 +27,7 @@ pub(crate) struct GetArgs {
     pub(crate) timeout: Duration,
 }
 
-pub(crate) async fn run(common: &Common, arguments: &GetArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &GetArgs) -> Result<(), CliError> {
     let GetArgs {
         index,
         stale,
@@ -41,12 +41,12 @@ pub(crate) async fn run(common: &Common, arguments: &GetArgs) -> Result<(), Fail
     let found = log.read(index, index, stale).next().await?;
     let operations = found.map(|batch| batch.operations).unwrap_or_default();
     let operation = operations.first().ok_or_else(|| {
-        Failure::failed(format!(
+        CliError::failed(format!(
             "there is no operation {index} yet; see the last with `raftctl watch --last 1`"
         ))
     })?;
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
     logged_operation::print(operation, None, &mut output, &mut records)?;
     output.flush()
 }

@@ -12,16 +12,16 @@ use serde::Serialize;
 
 use crate::{
     advice,
-    common::{Common, Origin},
+    common::{CommandContext, EndpointOrigin},
     consumers,
-    failure::Failure,
+    failure::CliError,
     flags::duration,
-    output::Output,
-    survey::Survey,
+    output::BufferedStdout,
+    status_collector::ClusterStatusCollector,
 };
 
-/// Time limit for the answer of each node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for the response of each node.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Default time limit for `--wait`.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -50,7 +50,7 @@ impl HealthArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct Health {
+struct ClusterHealthReport {
     /// There are no `problems`.
     healthy: bool,
     /// The leader accepts submissions, and a majority of the voters is ready.
@@ -76,7 +76,7 @@ struct Health {
     consumers: ConsumersView,
 }
 
-impl Health {
+impl ClusterHealthReport {
     /// Adds the consumers. They belong to the teams that run their workers, so they never change the verdict.
     fn add_consumers(&mut self, consumers: ConsumersView) {
         let findings = consumers.findings();
@@ -90,18 +90,18 @@ impl Health {
 }
 
 /// Prints the health of the cluster, and fails unless it is sufficient.
-pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &HealthArgs) -> Result<(), CliError> {
     let wait = arguments.wait_limit().unwrap_or_default();
-    let answer_timeout = if arguments.wait {
-        ANSWER_TIMEOUT
+    let response_timeout = if arguments.wait {
+        RESPONSE_TIMEOUT
     } else {
-        arguments.timeout.unwrap_or(ANSWER_TIMEOUT)
+        arguments.timeout.unwrap_or(RESPONSE_TIMEOUT)
     };
-    let survey = Survey::new(common, answer_timeout)?;
+    let survey = ClusterStatusCollector::new(common, response_timeout)?;
     let deadline = Instant::now() + wait;
     let (mut health, nodes, is_local) = loop {
         let nodes = survey.nodes().await;
-        let is_local = common.origin == Origin::Chosen && is_local_check(&nodes);
+        let is_local = common.origin == EndpointOrigin::Chosen && is_local_check(&nodes);
         let health = if is_local {
             evaluate_locally(&nodes)
         } else {
@@ -112,18 +112,26 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     };
-    // A container repeats its check for ever, and each refused call would be a line in the audit log.
+    // A container repeats its check for ever, and each rejected call would be a line in the audit log.
     let has_rules = nodes
         .iter()
         .filter_map(|node| node.status.as_ref())
         .any(|view| view.access_rules);
-    let common = &Common {
+    let common = &CommandContext {
         lacks_read: common.lacks_read || (is_local && has_rules),
         ..common.clone()
     };
-    health.add_consumers(consumers::check(common, &nodes, consumers::Wanted::All, answer_timeout).await);
+    health.add_consumers(
+        consumers::check(
+            common,
+            &nodes,
+            consumers::ConsumerSelection::All,
+            response_timeout,
+        )
+        .await,
+    );
     let state = state(&health);
-    Output::stdout().result(common.output, &health, || render(&health), || state.to_owned())?;
+    BufferedStdout::stdout().result(common.output, &health, || render(&health), || state.to_owned())?;
     if is_sufficient(&health, arguments) {
         return Ok(());
     }
@@ -135,16 +143,16 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
         0 | 1 => String::new(),
         problems => format!(" (and {} more)", problems - 1),
     };
-    Err(Failure::failed(format!(
+    Err(CliError::failed(format!(
         "the cluster is {state}: {first}{others}; see raftctl explain"
     )))
 }
 
-fn is_sufficient(health: &Health, arguments: &HealthArgs) -> bool {
+fn is_sufficient(health: &ClusterHealthReport, arguments: &HealthArgs) -> bool {
     health.healthy || (arguments.available && health.available)
 }
 
-fn state(health: &Health) -> &'static str {
+fn state(health: &ClusterHealthReport) -> &'static str {
     match (health.healthy, health.available) {
         (true, _) => "healthy",
         (false, true) => "degraded",
@@ -152,7 +160,7 @@ fn state(health: &Health) -> &'static str {
     }
 }
 
-fn render(health: &Health) -> String {
+fn render(health: &ClusterHealthReport) -> String {
     let leader = health.leader.map_or_else(
         || "no leader".to_owned(),
         |node| format!("node {node} leads term {}", health.term),
@@ -199,12 +207,12 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Judges only the nodes at the endpoints: a node must not be restarted because another member is down, or an executor fails.
-fn evaluate_locally(nodes: &[Observation]) -> Health {
+fn evaluate_locally(nodes: &[Observation]) -> ClusterHealthReport {
     let given = nodes.iter().filter(|node| !node.is_found);
     let own: Vec<u32> = given.filter_map(Observation::number).collect();
-    judge(nodes, |finding| match finding.impact {
+    evaluate_with(nodes, |finding| match finding.impact {
         Impact::Unavailable => true,
-        // This must not get the node restarted, because it would then use the certificate that it has refused.
+        // This must not get the node restarted, because it would then use the certificate that it has rejected.
         _ if finding.problem == Problem::SecurityFiles => false,
         // A restart brings back no history.
         _ if matches!(finding.problem, Problem::ChunkDamaged | Problem::HistoryLost) => false,
@@ -214,11 +222,11 @@ fn evaluate_locally(nodes: &[Observation]) -> Health {
 }
 
 /// Evaluates the responses of all members.
-fn evaluate(nodes: &[Observation]) -> Health {
-    judge(nodes, |finding| finding.impact != Impact::Notice)
+fn evaluate(nodes: &[Observation]) -> ClusterHealthReport {
+    evaluate_with(nodes, |finding| finding.impact != Impact::Notice)
 }
 
-fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health {
+fn evaluate_with(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> ClusterHealthReport {
     let ready = nodes
         .iter()
         .filter_map(|node| node.status.as_ref())
@@ -235,7 +243,7 @@ fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health
             remarks.push(line);
         }
     }
-    Health {
+    ClusterHealthReport {
         healthy: problems.is_empty(),
         available: situation.is_available(),
         leader: situation.leader,

@@ -9,16 +9,16 @@ use raftlog_proto::v1::{AcceptHistoryLossRequest, NodeStatus};
 use serde::Serialize;
 
 use crate::{
-    common::Common,
+    common::CommandContext,
     confirmation,
-    failure::Failure,
+    failure::CliError,
     flags::duration,
-    output::{Format, Output},
-    survey::Survey,
+    output::{BufferedStdout, OutputFormat},
+    status_collector::ClusterStatusCollector,
 };
 
 /// Time limit for the status of each node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum HistoryCommand {
@@ -46,19 +46,19 @@ pub(crate) struct AcceptLossArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum AcceptLossStage {
     Check,
     Accept,
 }
 
 #[derive(Serialize)]
-struct Loss {
+struct HistoryLossReport {
     dry_run: bool,
-    members: Vec<MemberLoss>,
+    members: Vec<MemberHistoryLoss>,
 }
 
 #[derive(Serialize)]
-struct MemberLoss {
+struct MemberHistoryLoss {
     node: u32,
     previous_first_index: u64,
     first_index: u64,
@@ -66,37 +66,39 @@ struct MemberLoss {
     needs_empty_replicator: bool,
 }
 
-pub(crate) async fn run(common: &Common, command: &HistoryCommand) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Result<(), CliError> {
     let HistoryCommand::AcceptLoss(arguments) = command;
-    let client = common.client_within(arguments.timeout)?;
-    let nodes = Survey::new(common, ANSWER_TIMEOUT)?.nodes().await;
-    let situation = Situation::new(&nodes);
-    let lacking = lacking_members(&situation)?;
-    let lost = lost_members(&situation, &arguments.lost)?;
-    let plan = call_each(&client, &lacking, &lost, Stage::Check).await?;
+    let client = common.client_with_timeout(arguments.timeout)?;
+    let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
+        .nodes()
+        .await;
+    let health = Situation::new(&nodes);
+    let lacking = lacking_members(&health)?;
+    let lost = lost_members(&health, &arguments.lost)?;
+    let plan = call_each(&client, &lacking, &lost, AcceptLossStage::Check).await?;
     if arguments.dry_run {
         return plan.print(common.output);
     }
     if !arguments.yes {
-        confirmation::ask(common.output, "nothing was changed", || plan.print(common.output))?;
+        confirmation::prompt(common.output, "nothing was changed", || plan.print(common.output))?;
     }
-    let accepted = call_each(&client, &lacking, &lost, Stage::Accept).await;
+    let accepted = call_each(&client, &lacking, &lost, AcceptLossStage::Accept).await;
     let note = "other members may have accepted the loss: run the command again to complete it";
     accepted
         .map_err(|failure| failure.with_note(note))?
         .print(common.output)
 }
 
-fn lacking_members<'a>(situation: &Situation<'a>) -> Result<Vec<&'a NodeStatus>, Failure> {
-    if !situation.has_members() {
-        return Err(Failure::failed(
+fn lacking_members<'a>(health: &Situation<'a>) -> Result<Vec<&'a NodeStatus>, CliError> {
+    if !health.has_members() {
+        return Err(CliError::failed(
             "no member of a cluster answered: check --endpoints, and see `raftctl status`",
         ));
     }
-    let mut lacking = situation.members.clone();
+    let mut lacking = health.members.clone();
     lacking.retain(|status| history::can_begin_later(status));
     if lacking.is_empty() {
-        return Err(Failure::refused(
+        return Err(CliError::rejected(
             "no member that answers waits for lost history, so nothing was changed: see `raftctl explain`, and for damaged chunks \
              docs/operating/history.md"
                 .to_owned(),
@@ -106,13 +108,13 @@ fn lacking_members<'a>(situation: &Situation<'a>) -> Result<Vec<&'a NodeStatus>,
 }
 
 /// The IDs of the members with these node numbers.
-fn lost_members(situation: &Situation<'_>, nodes: &[u32]) -> Result<Vec<u64>, Failure> {
-    let members = situation.configuration;
+fn lost_members(health: &Situation<'_>, nodes: &[u32]) -> Result<Vec<u64>, CliError> {
+    let members = health.configuration;
     if let Some(node) = nodes
         .iter()
         .find(|node| members.iter().all(|member| member.node != **node))
     {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "node {node} of --lost is not a member of the cluster: see `raftctl member list`"
         )));
     }
@@ -124,9 +126,9 @@ async fn call_each(
     client: &Client,
     lacking: &[&NodeStatus],
     lost: &[u64],
-    stage: Stage,
-) -> Result<Loss, Failure> {
-    let dry_run = stage == Stage::Check;
+    stage: AcceptLossStage,
+) -> Result<HistoryLossReport, CliError> {
+    let dry_run = stage == AcceptLossStage::Check;
     let mut members = Vec::new();
     for status in lacking {
         let request = AcceptHistoryLossRequest {
@@ -134,21 +136,21 @@ async fn call_each(
             lost_members: lost.to_vec(),
             dry_run,
         };
-        let answer = client.accept_history_loss(request).await?;
+        let response = client.accept_history_loss(request).await?;
         let copied_through = status.history.map_or(0, |history| history.copied_through);
-        let before_gap = answer.previous_first_index..answer.first_index.saturating_sub(1);
-        members.push(MemberLoss {
+        let before_gap = response.previous_first_index..response.first_index.saturating_sub(1);
+        members.push(MemberHistoryLoss {
             node: status.node,
-            previous_first_index: answer.previous_first_index,
-            first_index: answer.first_index,
+            previous_first_index: response.previous_first_index,
+            first_index: response.first_index,
             needs_empty_replicator: before_gap.contains(&copied_through),
         });
     }
-    Ok(Loss { dry_run, members })
+    Ok(HistoryLossReport { dry_run, members })
 }
 
-impl Loss {
-    fn print(&self, format: Format) -> Result<(), Failure> {
+impl HistoryLossReport {
+    fn print(&self, format: OutputFormat) -> Result<(), CliError> {
         let raw = || {
             let lines = self
                 .members
@@ -156,7 +158,7 @@ impl Loss {
                 .map(|member| format!("{} {}", member.node, member.first_index));
             lines.collect::<Vec<_>>().join("\n")
         };
-        Output::stdout().result(format, self, || self.text(), raw)
+        BufferedStdout::stdout().result(format, self, || self.text(), raw)
     }
 
     fn text(&self) -> String {

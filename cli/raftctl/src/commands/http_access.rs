@@ -1,11 +1,11 @@
-//! The web pages and host names that the nodes of `demo` and `dev` accept. A node's refusals name these flags.
+//! The web pages and host names that the nodes of `demo` and `dev` accept. A node's rejections name these flags.
 
 use std::ffi::OsString;
 
 use clap::Args;
 use raftlog_server::WebOrigin;
 
-/// The names by which containers reach their host. No public DNS server answers for `.internal`, so no web site can have them.
+/// The names by which containers reach their host. No public DNS server responds for `.internal`, so no web site can have them.
 const CONTAINER_HOSTS: [&str; 4] = [
     "host.docker.internal",
     "host.containers.internal",
@@ -14,7 +14,7 @@ const CONTAINER_HOSTS: [&str; 4] = [
 ];
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct HttpAccess {
+pub(super) struct LocalHttpAccessFlags {
     /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
     #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
     cors_origins: Vec<WebOrigin>,
@@ -28,7 +28,7 @@ fn host_name(text: &str) -> Result<String, &'static str> {
         .map(|_| text.to_owned())
 }
 
-impl HttpAccess {
+impl LocalHttpAccessFlags {
     pub(super) fn node_flags(&self) -> Vec<OsString> {
         let origins = self
             .cors_origins

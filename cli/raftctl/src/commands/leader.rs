@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde::Serialize;
 
-use crate::{common::Common, failure::Failure, flags::duration, output::Output, text};
+use crate::{common::CommandContext, failure::CliError, flags::duration, output::BufferedStdout, text};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
@@ -21,7 +21,7 @@ pub(crate) enum LeaderCommand {
 }
 
 #[derive(Serialize)]
-struct Transferred {
+struct LeaderTransferView {
     node: u32,
     member_id: String,
     client_address: String,
@@ -29,16 +29,20 @@ struct Transferred {
 }
 
 /// Transfers leadership to `node`, or to a voter that the leader selects, and prints the new leader.
-pub(crate) async fn transfer(common: &Common, node: Option<u32>, timeout: Duration) -> Result<(), Failure> {
-    let client = common.client_within(timeout)?;
+pub(crate) async fn transfer(
+    common: &CommandContext,
+    node: Option<u32>,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    let client = common.client_with_timeout(timeout)?;
     let (leader, term) = client.transfer_leadership(node).await?;
-    let transferred = Transferred {
+    let transferred = LeaderTransferView {
         node: leader.node,
         member_id: text::id(leader.member_id),
         client_address: leader.client_address,
         term,
     };
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &transferred,
         || {

@@ -47,15 +47,15 @@ use crate::flags::CommonFlags;
 /// leader within the timeout; 4 outcome unknown; 5 the condition of `submit` failed.
 #[derive(Debug, Parser)]
 #[command(name = "raftctl", version = raftlog_version::WITH_COMMIT, max_term_width = 110)]
-pub(crate) struct Arguments {
+pub(crate) struct RaftctlArgs {
     #[command(flatten)]
     pub(crate) common: CommonFlags,
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: RaftctlCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum RaftctlCommand {
     /// Run a cluster on this host
     ///
     /// Starts the nodes, a replicator for each, and a test client as separate processes, and prints their log lines.
@@ -194,15 +194,15 @@ mod tests {
     use raftlog_client::Endpoint;
 
     use super::*;
-    use crate::output::Format;
+    use crate::output::OutputFormat;
 
-    fn parse(arguments: &[&str]) -> Result<Arguments, clap::Error> {
-        Arguments::try_parse_from(std::iter::once(&"raftctl").chain(arguments))
+    fn parse(arguments: &[&str]) -> Result<RaftctlArgs, clap::Error> {
+        RaftctlArgs::try_parse_from(std::iter::once(&"raftctl").chain(arguments))
     }
 
     #[test]
     fn definition_of_the_command_line_is_valid() {
-        Arguments::command().debug_assert();
+        RaftctlArgs::command().debug_assert();
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
             ["status", "-o", "json", "--endpoints", "a:1..2"],
         ] {
             let parsed = parse(&arguments).unwrap();
-            assert_eq!(parsed.common.output, Format::Json);
+            assert_eq!(parsed.common.output, OutputFormat::Json);
             let endpoints = parsed.common.endpoints.unwrap();
             let endpoints: Vec<&str> = endpoints.iter().map(Endpoint::as_str).collect();
             assert_eq!(endpoints, ["a:1", "a:2"]);

@@ -14,35 +14,35 @@ use serde::Serialize;
 
 use crate::{
     advice,
-    failure::Failure,
-    output::{Format, Output},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat},
 };
 
 /// The directory that a file system creates on a new volume.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The flags that describe the directory and its node.
-pub(super) struct NewDirectory<'a> {
+pub(super) struct RestoreDestination<'a> {
     pub(super) path: &'a Path,
     pub(super) node: u32,
     pub(super) peer_address: Option<&'a Endpoint>,
     pub(super) client_address: Option<&'a Endpoint>,
 }
 
-impl NewDirectory<'_> {
+impl RestoreDestination<'_> {
     /// The node that will start with the directory, with the addresses from the flags or else from the `members` in `source`.
     pub(super) fn member(
         &self,
         id: MemberId,
         members: &Configuration,
         source: impl Display,
-    ) -> Result<Member, Failure> {
+    ) -> Result<Member, CliError> {
         let node = self.node;
         let known = members.node(self.node);
         let address = |given: Option<&Endpoint>, known: Option<&String>, flag: &str| {
             let address = given.map(ToString::to_string).or_else(|| known.cloned());
             address.ok_or_else(|| {
-                Failure::usage(format!(
+                CliError::usage(format!(
                     "{source} has no address of node {node}: give {flag} HOST:PORT"
                 ))
             })
@@ -59,18 +59,18 @@ impl NewDirectory<'_> {
     }
 
     /// Rejects a directory with content.
-    pub(super) fn check_empty(&self) -> Result<(), Failure> {
+    pub(super) fn check_empty(&self) -> Result<(), CliError> {
         let directory = self.path.display();
         let entries = match fs::read_dir(self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>),
         };
         let entries =
-            entries.map_err(|error| Failure::failed(format!("cannot read {directory}: {error}")))?;
+            entries.map_err(|error| CliError::failed(format!("cannot read {directory}: {error}")))?;
         let mut names = entries.iter().map(fs::DirEntry::file_name);
         match names.find(|name| name != LOCK_FILE && name != LOST_AND_FOUND) {
             None => Ok(()),
-            Some(name) => Err(Failure::failed(format!(
+            Some(name) => Err(CliError::failed(format!(
                 "{directory} is not empty (it contains {}): give an empty directory, or a path that does not exist",
                 name.display()
             ))),
@@ -78,13 +78,13 @@ impl NewDirectory<'_> {
     }
 
     /// Asks the user to confirm the plan, which shows `what` and is printed only as a table. `unasked` is the failure if the terminal fails.
-    pub(super) fn ask(
+    pub(super) fn prompt(
         &self,
-        format: Format,
+        format: OutputFormat,
         what: &str,
-        unasked: impl FnOnce(String) -> Failure,
-    ) -> Result<(), Failure> {
-        if format != Format::Table {
+        unasked: impl FnOnce(String) -> CliError,
+    ) -> Result<(), CliError> {
+        if format != OutputFormat::Table {
             return Err(self.not_created(&format!("give --yes to confirm, or -o table to see {what}")));
         }
         match confirm() {
@@ -97,12 +97,12 @@ impl NewDirectory<'_> {
         }
     }
 
-    pub(super) fn not_created(&self, why: &str) -> Failure {
-        Failure::usage(format!("{} was not created: {why}", self.path.display()))
+    pub(super) fn not_created(&self, why: &str) -> CliError {
+        CliError::usage(format!("{} was not created: {why}", self.path.display()))
     }
 
     /// A failure after the first write.
-    pub(super) fn incomplete(&self, failure: Failure) -> Failure {
+    pub(super) fn incomplete(&self, failure: CliError) -> CliError {
         let directory = self.path.display();
         failure.with_note(&format!(
             "{directory} is incomplete: empty it before the next attempt"
@@ -112,7 +112,7 @@ impl NewDirectory<'_> {
 
 /// A data directory that was created.
 #[derive(Serialize)]
-pub(super) struct RestoredView<More> {
+pub(super) struct RestoredDirectoryView<More> {
     pub(super) data_dir: String,
     pub(super) node: u32,
     pub(super) member_id: String,
@@ -125,9 +125,9 @@ pub(super) struct RestoredView<More> {
     pub(super) more: More,
 }
 
-impl<More: Serialize> RestoredView<More> {
+impl<More: Serialize> RestoredDirectoryView<More> {
     /// Prints the next steps for the node at `address`, or the view itself. `more` follows the steps by hand.
-    pub(super) fn print(&self, format: Format, address: &str, more: &str) -> Result<(), Failure> {
+    pub(super) fn print(&self, format: OutputFormat, address: &str, more: &str) -> Result<(), CliError> {
         let Self {
             data_dir,
             node,
@@ -146,6 +146,6 @@ impl<More: Serialize> RestoredView<More> {
                 "Done. Node {node} is the only voter of cluster {cluster_id}, as member {member_id}. {steps}"
             )
         };
-        Output::stdout().result(format, self, table, || cluster_id.clone())
+        BufferedStdout::stdout().result(format, self, table, || cluster_id.clone())
     }
 }

@@ -8,17 +8,17 @@ use raftlog_proto::v1::{ParkedSelection, control_execution_request::Command};
 
 use crate::{
     cluster_status,
-    common::Common,
+    common::CommandContext,
     consumers,
-    failure::Failure,
-    output::{Format, Output, Records},
-    parking::{Listing, Parked, TargetArgs, Targets},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, RecordPrinter},
+    parking::{ParkedListing, ParkedOperationView, ReplicatorTargetFlags, TargetReplicators},
     text::{count, printable},
 };
 
 /// Longer subjects do not widen their column.
 const SUBJECT_WIDTH_MAX: usize = 40;
-/// Time limit for each answer that only the notes about consumers need.
+/// Time limit for each response that only the notes about consumers need.
 const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Args)]
@@ -26,7 +26,7 @@ pub(crate) struct ParkedArgs {
     #[command(subcommand)]
     command: ParkedCommand,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ReplicatorTargetFlags,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -34,23 +34,23 @@ enum ParkedCommand {
     /// List parked operations, by default all
     ///
     /// An operation is `retrying` with backoff, `given-up` until you retry or drop it, or `waiting` for an earlier one of its subject.
-    List(Selection),
+    List(ParkedSelectionFlags),
     /// Try parked operations again now, in order within each subject
     ///
     /// Returns when the request is durable, and does not wait for the attempts. They have the original idempotency keys.
     #[command(mut_group("selection", |group| group.required(true)))]
-    Retry(Selection),
+    Retry(ParkedSelectionFlags),
     /// Remove parked operations without executing them
     ///
     /// Later operations of their subjects then continue. This cannot be undone.
     #[command(mut_group("selection", |group| group.required(true)))]
-    Drop(Selection),
+    Drop(ParkedSelectionFlags),
 }
 
 #[derive(Clone, Debug, Args)]
 #[group(skip)]
 #[command(group = ArgGroup::new("selection").args(["indexes", "subject", "all"]))]
-struct Selection {
+struct ParkedSelectionFlags {
     /// Indexes of parked operations
     #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     indexes: Vec<u64>,
@@ -62,7 +62,7 @@ struct Selection {
     all: bool,
 }
 
-impl Selection {
+impl ParkedSelectionFlags {
     fn message(&self) -> ParkedSelection {
         let mut indexes = self.indexes.clone();
         indexes.sort_unstable();
@@ -75,8 +75,8 @@ impl Selection {
     }
 }
 
-pub(crate) async fn run(common: &Common, arguments: &ParkedArgs) -> Result<(), Failure> {
-    let targets = Targets::find(common, &arguments.target).await?;
+pub(crate) async fn run(common: &CommandContext, arguments: &ParkedArgs) -> Result<(), CliError> {
+    let targets = TargetReplicators::find(common, &arguments.target).await?;
     let (verb, command) = match &arguments.command {
         ParkedCommand::List(selection) => return list(common, &targets, &selection.message()).await,
         ParkedCommand::Retry(selection) => ("Retrying", Command::Retry(selection.message())),
@@ -86,13 +86,17 @@ pub(crate) async fn run(common: &Common, arguments: &ParkedArgs) -> Result<(), F
     targets.control(common, command, describe).await
 }
 
-async fn list(common: &Common, targets: &Targets, selection: &ParkedSelection) -> Result<(), Failure> {
-    let ((Listing { parked, .. }, verdict), notes) =
+async fn list(
+    common: &CommandContext,
+    targets: &TargetReplicators,
+    selection: &ParkedSelection,
+) -> Result<(), CliError> {
+    let ((ParkedListing { parked, .. }, verdict), notes) =
         tokio::join!(targets.list(selection), consumer_notes(common));
     print(common.output, &parked)?;
     verdict?;
     let mut notes = notes?;
-    if parked.is_empty() && common.output == Format::Table {
+    if parked.is_empty() && common.output == OutputFormat::Table {
         let which = if selection.all { "" } else { " such" };
         notes.push(if notes.is_empty() {
             format!("No{which} operation is parked")
@@ -108,10 +112,10 @@ async fn list(common: &Common, targets: &Targets, selection: &ParkedSelection) -
 }
 
 /// A line for each consumer with parked queues. These are not part of the list, whose indexes scripts pass to `retry` and `drop`.
-async fn consumer_notes(common: &Common) -> Result<Vec<String>, Failure> {
+async fn consumer_notes(common: &CommandContext) -> Result<Vec<String>, CliError> {
     let client = common.client(Options::default())?;
     let nodes = cluster_status::fetch_distinct(&client, NOTES_TIMEOUT, common.origin).await;
-    let consumers = consumers::check(common, &nodes, consumers::Wanted::All, NOTES_TIMEOUT).await;
+    let consumers = consumers::check(common, &nodes, consumers::ConsumerSelection::All, NOTES_TIMEOUT).await;
     let checked = consumers.checked().unwrap_or_default().iter();
     let notes = checked
         .filter(|observed| observed.status().parked > 0)
@@ -123,15 +127,15 @@ async fn consumer_notes(common: &Common) -> Result<Vec<String>, Failure> {
     Ok(notes.chain(consumers.note()).collect())
 }
 
-fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {
-    let subject = |parked: &Parked| match parked.subject.as_str() {
+fn print(format: OutputFormat, all: &[ParkedOperationView]) -> Result<(), CliError> {
+    let subject = |parked: &ParkedOperationView| match parked.subject.as_str() {
         "" => "-".to_owned(),
         subject => printable(subject.as_bytes()),
     };
     let widths = all.iter().map(|parked| subject(parked).chars().count());
     let width = widths.fold("SUBJECT".len(), usize::max).min(SUBJECT_WIDTH_MAX);
-    let mut output = Output::stdout();
-    let mut records = Records::new(format);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(format);
     for parked in all {
         let index = parked.index.to_string();
         let cells = [
@@ -153,7 +157,7 @@ mod tests {
 
     use raftlog_proto::v1::{ParkedOperation, ParkedState};
 
-    use crate::{commands::Arguments, parking::Parked};
+    use crate::{commands::RaftctlArgs, parking::ParkedOperationView};
 
     #[test]
     fn an_error_that_a_later_leader_lacks_is_pointed_to() {
@@ -167,7 +171,7 @@ mod tests {
                 error: error.to_owned(),
                 ..ParkedOperation::default()
             };
-            let parked = Parked::of(operation, 1);
+            let parked = ParkedOperationView::of(operation, 1);
             assert_eq!(parked.error_or_hint().contains("previous leader"), has_hint);
         }
     }
@@ -186,7 +190,8 @@ mod tests {
             ("drop 1 --all", false),
             ("drop 1 --subject a", false),
         ] {
-            let parsed = Arguments::try_parse_from(["raftctl", "parked"].into_iter().chain(line.split(' ')));
+            let parsed =
+                RaftctlArgs::try_parse_from(["raftctl", "parked"].into_iter().chain(line.split(' ')));
             assert_eq!(parsed.is_ok(), is_valid, "{line}");
         }
     }

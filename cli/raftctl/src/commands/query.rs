@@ -9,10 +9,10 @@ use raftlog_client::QueryAnswer;
 use serde::Serialize;
 
 use crate::{
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::duration,
-    output::{Output, Records},
+    output::{BufferedStdout, RecordPrinter},
     text,
 };
 
@@ -29,9 +29,9 @@ pub(crate) struct QueryArgs {
     pub(crate) timeout: Duration,
 }
 
-/// An answer. A result that is not UTF-8 is printed in hex, and in base64 as by the HTTP API, so that no byte is lost.
+/// A response. A result that is not UTF-8 is printed in hex, and in base64 as by the HTTP API, so that no byte is lost.
 #[derive(Serialize)]
-struct AnswerView {
+struct QueryResponseView {
     index: u64,
     term: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,31 +42,31 @@ struct AnswerView {
     result_base64: Option<String>,
 }
 
-/// Prints the answer, and the last operation that was executed before it.
-pub(crate) async fn run(common: &Common, arguments: &QueryArgs) -> Result<(), Failure> {
-    let client = common.client_within(arguments.timeout)?;
+/// Prints the response, and the last operation that was executed before it.
+pub(crate) async fn run(common: &CommandContext, arguments: &QueryArgs) -> Result<(), CliError> {
+    let client = common.client_with_timeout(arguments.timeout)?;
     let query = Bytes::copy_from_slice(arguments.query.as_bytes());
-    let answer = client.query(query, arguments.stale).await?;
+    let response = client.query(query, arguments.stale).await?;
     let cells = [
-        ("INDEX", 8, answer.index.to_string()),
-        ("TERM", 6, answer.term.to_string()),
-        ("RESULT", 0, text::printable(&answer.result)),
+        ("INDEX", 8, response.index.to_string()),
+        ("TERM", 6, response.term.to_string()),
+        ("RESULT", 0, text::printable(&response.result)),
     ];
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
-    records.record(&mut output, &view(&answer), &cells, &answer.result)?;
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
+    records.record(&mut output, &view(&response), &cells, &response.result)?;
     output.flush()
 }
 
-fn view(answer: &QueryAnswer) -> AnswerView {
-    let utf8 = std::str::from_utf8(&answer.result).ok();
-    let hex = || hex::encode(&answer.result);
-    AnswerView {
-        index: answer.index,
-        term: answer.term,
+fn view(response: &QueryAnswer) -> QueryResponseView {
+    let utf8 = std::str::from_utf8(&response.result).ok();
+    let hex = || hex::encode(&response.result);
+    QueryResponseView {
+        index: response.index,
+        term: response.term,
         result: utf8.map(str::to_owned),
         result_hex: utf8.is_none().then(hex),
-        result_base64: utf8.is_none().then(|| STANDARD.encode(&answer.result)),
+        result_base64: utf8.is_none().then(|| STANDARD.encode(&response.result)),
     }
 }
 
@@ -84,12 +84,12 @@ mod tests {
                 r#"{"index":7,"term":2,"result_hex":"ff00","result_base64":"/wA="}"#,
             ),
         ] {
-            let answer = QueryAnswer {
+            let response = QueryAnswer {
                 result: Bytes::copy_from_slice(result),
                 index: 7,
                 term: 2,
             };
-            assert_eq!(serde_json::to_string(&view(&answer)).unwrap(), expected);
+            assert_eq!(serde_json::to_string(&view(&response)).unwrap(), expected);
         }
     }
 }

@@ -10,13 +10,13 @@ use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    common::Common,
+    common::CommandContext,
     executor_status::remark,
-    failure::Failure,
+    failure::CliError,
     flags::duration,
-    output::{Output, fitting_table, table, terminal_width},
-    status_json::{self, Object, role},
-    survey::Survey,
+    output::{BufferedStdout, fitting_table, table, terminal_width},
+    status_collector::ClusterStatusCollector,
+    status_json::{self, OrderedJsonObject, role},
     text,
 };
 
@@ -28,23 +28,25 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(Serialize)]
-struct Status {
-    nodes: Vec<Object>,
+struct ClusterStatusView {
+    nodes: Vec<OrderedJsonObject>,
     /// About the feature level, the history and the clocks of the cluster; one line each.
     notes: Vec<String>,
-    history: Option<Object>,
+    history: Option<OrderedJsonObject>,
 }
 
-/// Prints the status of each node. Fails only if no node answers.
-pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), Failure> {
-    let nodes = Survey::new(common, arguments.timeout)?.endpoints().await;
+/// Prints the status of each node. Fails only if no node responds.
+pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Result<(), CliError> {
+    let nodes = ClusterStatusCollector::new(common, arguments.timeout)?
+        .endpoints()
+        .await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
-    let status = Status {
+    let status = ClusterStatusView {
         nodes: nodes.iter().map(status_json::node).collect(),
         notes: notes(&nodes),
         history: status_json::copies(&Situation::new(&nodes)),
     };
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &status,
         || match terminal_width() {
@@ -59,7 +61,7 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
         Ok(())
     } else {
         let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
-        Err(Failure::failed(format!(
+        Err(CliError::failed(format!(
             "no node answered at {}: check --endpoints and that the nodes are running{}",
             endpoints.join(", "),
             crate::advice::demo(&endpoints)
@@ -68,18 +70,18 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
 }
 
 fn notes(nodes: &[Observation]) -> Vec<String> {
-    let situation = Situation::new(nodes);
-    let findings = raftlog_health::feature_findings(&situation, crate::advice::IN_FINDINGS).into_iter();
+    let health = Situation::new(nodes);
+    let findings = raftlog_health::feature_findings(&health, crate::advice::IN_FINDINGS).into_iter();
     let sentences = findings
         .map(|finding| match finding.problem {
             Problem::HistoryLost => format!("{}: {}", finding.cause, finding.next),
             _ => finding.cause,
         })
-        .chain(raftlog_health::notes(&situation));
+        .chain(raftlog_health::notes(&health));
     sentences.map(|sentence| words::continued(&sentence)).collect()
 }
 
-/// The columns for a terminal. The columns that may be left out are listed in [`EXPENDABLE`].
+/// The columns for a terminal. The columns that may be left out are listed in [`OPTIONAL_COLUMNS`].
 const TERMINAL_TITLES: [&str; 17] = [
     "NODE",
     "ENDPOINT",
@@ -100,7 +102,7 @@ const TERMINAL_TITLES: [&str; 17] = [
     "READY",
 ];
 
-const EXPENDABLE: [&str; 9] = [
+const OPTIONAL_COLUMNS: [&str; 9] = [
     "SUPPORTS",
     "TLS",
     "LEVEL",
@@ -129,7 +131,7 @@ fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
                 [
                     number(node.unreachable_node.map(u64::from)),
                     node.endpoint.clone(),
-                    silent_role(node).to_owned(),
+                    unreachable_role(node).to_owned(),
                 ],
             );
             rows.push(row);
@@ -167,7 +169,7 @@ fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
             yes_or_no(view.ready),
         ]);
     }
-    let table = fitting_table(width, &TERMINAL_TITLES, &rows, &EXPENDABLE);
+    let table = fitting_table(width, &TERMINAL_TITLES, &rows, &OPTIONAL_COLUMNS);
     std::iter::once(table)
         .chain(full_disks)
         .chain(notes)
@@ -175,7 +177,7 @@ fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
         .join("\n")
 }
 
-/// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that answers.
+/// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that responds.
 fn render(nodes: &[Observation]) -> String {
     let mut notes = notes(nodes);
     let rows = nodes.iter().map(|node| match &node.status {
@@ -238,7 +240,7 @@ fn yes_or_no(is_ready: bool) -> String {
 }
 
 /// The role of a node without a status.
-fn silent_role(node: &Observation) -> &'static str {
+fn unreachable_role(node: &Observation) -> &'static str {
     match node.hidden {
         None => "unreachable",
         Some(Hidden::Leads | Hidden::HeardByFollower) => "leader",
@@ -255,7 +257,7 @@ fn unreachable_row(node: &Observation) -> Vec<String> {
     [
         &member,
         &node.endpoint,
-        silent_role(node),
+        unreachable_role(node),
         "-",
         "-",
         "-",
@@ -271,7 +273,7 @@ fn unreachable_row(node: &Observation) -> Vec<String> {
     .to_vec()
 }
 
-/// The number and role of each node that answered.
+/// The number and role of each node that responded.
 fn raw(nodes: &[Observation]) -> String {
     let lines: Vec<String> = nodes
         .iter()

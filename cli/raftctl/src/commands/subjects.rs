@@ -8,11 +8,11 @@ use serde::Serialize;
 
 use crate::{
     attributes,
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::{duration, subject},
-    logged_operation::{self, OperationView},
-    output::{Output, Records},
+    logged_operation::{self, LoggedOperationView},
+    output::{BufferedStdout, RecordPrinter},
     replicators, text, wildcards,
 };
 
@@ -48,10 +48,10 @@ struct SubjectView<'a> {
     index: u64,
     time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<OperationView>,
+    operation: Option<LoggedOperationView>,
 }
 
-pub(crate) async fn run(common: &Common, arguments: &SubjectsArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &SubjectsArgs) -> Result<(), CliError> {
     let options = Options {
         timeout: arguments.timeout,
         ..Options::default()
@@ -63,8 +63,8 @@ pub(crate) async fn run(common: &Common, arguments: &SubjectsArgs) -> Result<(),
         .from_index(arguments.from.unwrap_or(0))
         .to_index(arguments.to.unwrap_or(0))
         .with_operations(arguments.data);
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
     let mut next = Some(first);
     let mut count = 0;
     let limit = arguments.limit.unwrap_or(u64::MAX);
@@ -83,7 +83,11 @@ pub(crate) async fn run(common: &Common, arguments: &SubjectsArgs) -> Result<(),
     output.flush()
 }
 
-fn print(listed: &ListedSubject, output: &mut Output, records: &mut Records) -> Result<(), Failure> {
+fn print(
+    listed: &ListedSubject,
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+) -> Result<(), CliError> {
     let operation = listed.operation.as_ref();
     let view = SubjectView {
         subject: &listed.subject,

@@ -1,14 +1,14 @@
-//! `ui`: serves a page that shows the cluster and its events.
+//! `ui`: serves a web UI that shows the cluster and its events.
 
 use std::net::SocketAddr;
 
 use clap::Args;
 
 use crate::{
-    common::Common,
-    console::{Page, on_localhost},
-    failure::Failure,
-    output::Output,
+    common::CommandContext,
+    failure::CliError,
+    output::BufferedStdout,
+    web_ui::{WebUiServer, on_localhost},
 };
 
 #[derive(Clone, Debug, Args)]
@@ -32,18 +32,18 @@ pub(crate) struct UiArgs {
     name: Option<String>,
 }
 
-/// Serves the page until the process is stopped.
-pub(crate) async fn run(common: &Common, arguments: &UiArgs) -> Result<(), Failure> {
+/// Serves the web UI until the process is stopped.
+pub(crate) async fn run(common: &CommandContext, arguments: &UiArgs) -> Result<(), CliError> {
     let (flag, address) = match arguments.listen {
         Some(address) => ("--listen", address),
         None => ("--port", on_localhost(arguments.port)),
     };
-    let common = Common {
+    let common = CommandContext {
         name: arguments.name.clone().or_else(|| common.name.clone()),
         ..common.clone()
     };
-    let page = Page::open(&common, flag, address, arguments.host.clone())?;
-    let mut output = Output::stdout();
+    let page = WebUiServer::open(&common, flag, address, arguments.host.clone())?;
+    let mut output = BufferedStdout::stdout();
     output.line(&format!("{} shows the cluster; Ctrl-C ends it", page.url()))?;
     output.line(&page.events_line())?;
     output.flush()?;

@@ -4,20 +4,20 @@ use raftlog_version::{COMMIT, VERSION, WITH_COMMIT};
 use serde::Serialize;
 
 use crate::{
-    failure::Failure,
-    output::{Format, Output},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat},
 };
 
 #[derive(Serialize)]
-struct Version {
+struct VersionView {
     version: &'static str,
     git_commit: &'static str,
 }
 
-pub(crate) fn print(format: Format) -> Result<(), Failure> {
-    Output::stdout().result(
+pub(crate) fn print(format: OutputFormat) -> Result<(), CliError> {
+    BufferedStdout::stdout().result(
         format,
-        &Version {
+        &VersionView {
             version: VERSION,
             git_commit: COMMIT,
         },

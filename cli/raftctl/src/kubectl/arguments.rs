@@ -62,8 +62,8 @@ const COMMANDS: [&str; 21] = [
     "erase",
     "logs",
 ];
-/// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
-const IN_A_POD: [&str; 7] = [
+/// Commands that need the peer port of nodes, which only pods reach by the addresses that nodes report.
+const POD_COMMANDS: [&str; 7] = [
     "member",
     "leader",
     "snapshot",
@@ -90,7 +90,7 @@ const SUBCOMMANDS: [&str; 13] = [
     "accept-loss",
 ];
 /// The same for `consumer`.
-pub(super) const OF_CONSUMER: [&str; 11] = [
+pub(super) const CONSUMER_SUBCOMMANDS: [&str; 11] = [
     "add",
     "list",
     "show",
@@ -146,7 +146,7 @@ const KINDS: [&str; 3] = ["raft", "raftcluster", "raftclusters"];
 const CONSUMER_KINDS: [&str; 2] = ["raftconsumer", "raftconsumers"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Arguments {
+pub(super) struct KubectlPluginArgs {
     pub(super) command: String,
     /// Name of the `RaftCluster`, or of the `RaftConsumer`.
     pub(super) cluster: String,
@@ -157,7 +157,7 @@ pub(super) struct Arguments {
     flags: Vec<OsString>,
 }
 
-impl Arguments {
+impl KubectlPluginArgs {
     /// Returns `None` if the user asks for help. Flags of kubectl may be anywhere before `--`.
     pub(super) fn parse(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Option<Self>> {
         let mut arguments = arguments;
@@ -253,7 +253,7 @@ impl Arguments {
         match self.command.as_str() {
             "feature-level" => self.has_flag("raise"),
             "parked" => self.has_flag("retry") || self.has_flag("drop"),
-            command => IN_A_POD.contains(&command),
+            command => POD_COMMANDS.contains(&command),
         }
     }
 
@@ -282,7 +282,7 @@ impl Arguments {
             "consumer" => match self
                 .rest
                 .iter()
-                .find(|word| is_among(word, &OF_CONSUMER))?
+                .find(|word| is_among(word, &CONSUMER_SUBCOMMANDS))?
                 .to_str()?
             {
                 "list" | "show" | "queues" => Some("read"),
@@ -312,10 +312,10 @@ impl Arguments {
 /// The subcommands that may come before the name.
 fn subcommands(command: &OsString) -> &'static [&'static str] {
     if command == "consumer" {
-        &OF_CONSUMER
+        &CONSUMER_SUBCOMMANDS
     } else if command == "erase" {
         &["status"]
-    } else if is_among(command, &IN_A_POD) {
+    } else if is_among(command, &POD_COMMANDS) {
         &SUBCOMMANDS
     } else {
         &[]
@@ -354,8 +354,9 @@ fn is_name(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Option<Arguments>, String> {
-        Arguments::parse(line.split_whitespace().map(OsString::from)).map_err(|error| error.to_string())
+    fn parse(line: &str) -> Result<Option<KubectlPluginArgs>, String> {
+        KubectlPluginArgs::parse(line.split_whitespace().map(OsString::from))
+            .map_err(|error| error.to_string())
     }
 
     fn words(line: &str) -> Vec<OsString> {
@@ -396,7 +397,7 @@ mod tests {
                 "",
             ),
         ] {
-            let expected = Arguments {
+            let expected = KubectlPluginArgs {
                 command: "status".to_owned(),
                 cluster: "demo".to_owned(),
                 is_consumer: false,
@@ -481,7 +482,7 @@ mod tests {
             ("parked list demo", false),
             ("parked demo drop 7", true),
         ] {
-            let parsed = Arguments::parse(line.split(' ').map(OsString::from))
+            let parsed = KubectlPluginArgs::parse(line.split(' ').map(OsString::from))
                 .unwrap()
                 .unwrap();
             assert_eq!(

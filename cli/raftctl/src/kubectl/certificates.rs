@@ -5,29 +5,29 @@ use std::{
     io::{self, Write},
 };
 
-use super::{answer, arguments::Arguments, resource::Resource};
-use crate::failure::Failure;
+use super::{arguments::KubectlPluginArgs, output_of, resource::RaftClusterJson};
+use crate::failure::CliError;
 
 /// The name in the certificates of all members that leads to them through a local port.
 const SERVER_NAME: &str = "localhost";
 
 /// The certificates of a command.
 #[derive(Default)]
-pub(super) struct Certificates {
+pub(super) struct KubectlCertificates {
     /// Flags of raftctl, and the files that they refer to.
     files: Vec<(OsString, Box<dyn Write>)>,
     /// The command has the user's identity, or that of the members.
     pub(super) has_identity: bool,
 }
 
-impl Certificates {
+impl KubectlCertificates {
     /// Reads the CA if the command needs TLS. Reads the members' certificate only if the command needs an identity, and the user
     /// gives none.
     pub(super) fn find(
-        arguments: &Arguments,
-        resource: &Resource,
+        arguments: &KubectlPluginArgs,
+        resource: &RaftClusterJson,
         permission: Option<&str>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         let is_given = |flag, variable| arguments.has_flag(flag) || std::env::var_os(variable).is_some();
         let has_identity =
             is_given("--cert", "RAFTCTL_CERT") || is_given("--token-file", "RAFTCTL_TOKEN_FILE");
@@ -40,7 +40,7 @@ impl Certificates {
         found.has_identity = has_identity || lacking.is_some();
         let name = &arguments.cluster;
         let read = |object: &str, value: &str| {
-            answer(arguments.kubectl(&[
+            output_of(arguments.kubectl(&[
                 "get",
                 object,
                 "-o",
@@ -49,7 +49,7 @@ impl Certificates {
         };
         if !is_given("--cacert", "RAFTCTL_CACERT") {
             let authority = read(&format!("configmap/{name}-ca"), r#""ca.crt""#).map_err(|error| {
-                Failure::failed(format!(
+                CliError::failed(format!(
                     "cannot read the CA of RaftCluster {name}: {error}; give --cacert"
                 ))
             })?;
@@ -58,7 +58,7 @@ impl Certificates {
         if let Some(permission) = lacking {
             for (flag, key) in [("--cert", "tls.crt"), ("--key", "tls.key")] {
                 let text = read(&format!("secret/{name}-peer-tls"), &format!("{key:?} | base64decode")).map_err(|error| {
-                    Failure::failed(format!(
+                    CliError::failed(format!(
                         "RaftCluster {name} needs an identity that may {permission}, and its own certificate cannot be read: {error}; \
                          give --token-file, or --cert and --key"
                     ))
@@ -69,8 +69,8 @@ impl Certificates {
         Ok(found)
     }
 
-    fn add(&mut self, flag: &'static str, text: &str) -> Result<(), Failure> {
-        let failed = |error| Failure::failed(format!("cannot keep a certificate: {error}; give {flag}"));
+    fn add(&mut self, flag: &'static str, text: &str) -> Result<(), CliError> {
+        let failed = |error| CliError::failed(format!("cannot keep a certificate: {error}; give {flag}"));
         let (path, mut file) = private_file().map_err(failed)?;
         file.write_all(text.as_bytes()).map_err(failed)?;
         self.files.push((format!("{flag}={path}").into(), Box::new(file)));
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_flag_leads_to_its_text_more_than_once() {
-        let mut certificates = Certificates::default();
+        let mut certificates = KubectlCertificates::default();
         assert!(certificates.add("--key", "text").is_ok());
         let flag = certificates.flags().next().unwrap().into_string().unwrap();
         for _ in 0..2 {

@@ -4,23 +4,22 @@
 use std::{ffi::OsString, process::ExitCode};
 
 use super::{
-    answer,
-    arguments::{Arguments, OF_CONSUMER, is_among},
-    logs, status_of,
+    arguments::{CONSUMER_SUBCOMMANDS, KubectlPluginArgs, is_among},
+    logs, output_of, status_of,
 };
-use crate::failure::Failure;
+use crate::failure::CliError;
 
-pub(super) fn call(arguments: &Arguments) -> Result<ExitCode, Failure> {
+pub(super) fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     let name = &arguments.cluster;
     let fields = "--output=jsonpath={.metadata.namespace} {.spec.replicas}";
-    let found = answer(arguments.kubectl(&["get", "raftconsumer", name, fields])).map_err(|error| {
-        Failure::failed(format!(
+    let found = output_of(arguments.kubectl(&["get", "raftconsumer", name, fields])).map_err(|error| {
+        CliError::failed(format!(
             "cannot read RaftConsumer {name}: {error}; see `kubectl get raftconsumer --all-namespaces`"
         ))
     })?;
     let (namespace, replicas) = found.split_once(' ').unwrap_or((&found, ""));
     if replicas == "0" {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "RaftConsumer {name} is paused, and has no pod: scale it up, or give the name of its RaftCluster and the consumer {namespace}.{name}"
         )));
     }
@@ -39,7 +38,7 @@ pub(super) fn in_the_pod(given: &[OsString], consumer: &str) -> Vec<OsString> {
     let subcommand = given
         .iter()
         .enumerate()
-        .find(|(_, word)| is_among(word, &OF_CONSUMER));
+        .find(|(_, word)| is_among(word, &CONSUMER_SUBCOMMANDS));
     if let Some((at, _)) = subcommand.filter(|(_, word)| *word != "list") {
         all.insert(at + 2, consumer.into());
     }
@@ -75,7 +74,7 @@ mod tests {
             ),
             ("consumer raftconsumers/hook list", "consumer list"),
         ] {
-            let parsed = Arguments::parse(line.split(' ').map(OsString::from))
+            let parsed = KubectlPluginArgs::parse(line.split(' ').map(OsString::from))
                 .unwrap()
                 .unwrap();
             assert!(parsed.is_consumer && parsed.cluster == "hook", "{line}");

@@ -15,8 +15,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{arguments::Arguments, not_started};
-use crate::failure::Failure;
+use super::{arguments::KubectlPluginArgs, not_started};
+use crate::failure::CliError;
 
 /// Time limit for the first start of kubectl, which waits long for a Kubernetes node that is cut off.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,7 +28,7 @@ const SCRIPT: &str =
     r#"trap '' INT; "$@" < /dev/null 2>&1 & child=$!; exec >&- 2>&-; read -r _; kill "$child""#;
 
 /// A port-forward that is starting.
-pub(super) struct Forward {
+pub(super) struct PendingPortForward {
     /// The local port. The first kubectl chooses it, unless it fails.
     local: Arc<OnceLock<u16>>,
     /// Why the first attempt has failed, if it has.
@@ -37,15 +37,15 @@ pub(super) struct Forward {
 }
 
 /// A local port.
-pub(super) struct Port {
+pub(super) struct ForwardedPort {
     pub(super) number: u16,
     /// The reason if it does not lead to the pod yet.
     pub(super) failure: Option<String>,
 }
 
-impl Forward {
+impl PendingPortForward {
     /// Starts it for a port of a pod, given as `pod/NAME`.
-    pub(super) fn start(arguments: &Arguments, pod: String, remote: u16) -> Self {
+    pub(super) fn start(arguments: &KubectlPluginArgs, pod: String, remote: u16) -> Self {
         let (sender, started) = mpsc::sync_channel(1);
         let local = Arc::new(OnceLock::new());
         let arguments = arguments.clone();
@@ -75,7 +75,7 @@ impl Forward {
     }
 
     /// Waits for the first attempt. A pod that does not run gets a port too, which leads to it later.
-    pub(super) fn port(self) -> Result<Port, Failure> {
+    pub(super) fn port(self) -> Result<ForwardedPort, CliError> {
         let started = self
             .started
             .recv_timeout(self.deadline.saturating_duration_since(Instant::now()));
@@ -88,15 +88,15 @@ impl Forward {
             Some(&number) => number,
             None => free_port().map(|free| *self.local.get_or_init(|| free))?,
         };
-        Ok(Port { number, failure })
+        Ok(ForwardedPort { number, failure })
     }
 }
 
-fn free_port() -> Result<u16, Failure> {
+fn free_port() -> Result<u16, CliError> {
     let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
     address
         .map(|address| address.port())
-        .map_err(|error| Failure::failed(format!("cannot listen on 127.0.0.1: {error}; see ulimit -n")))
+        .map_err(|error| CliError::failed(format!("cannot listen on 127.0.0.1: {error}; see ulimit -n")))
 }
 
 /// Runs kubectl until it ends, or `accept` rejects its port. Returns its last line.

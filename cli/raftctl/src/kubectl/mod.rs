@@ -13,38 +13,38 @@ use std::{
 };
 
 use crate::{
-    failure::Failure,
-    run::{self, Forwarded},
+    failure::CliError,
+    run::{self, PortForwardOptions},
 };
 use anyhow::{anyhow, bail};
-use arguments::{Arguments, USAGE};
-use certificates::Certificates;
-use forward::{Forward, Port};
-use resource::Resource;
+use arguments::{KubectlPluginArgs, USAGE};
+use certificates::KubectlCertificates;
+use forward::{ForwardedPort, PendingPortForward};
+use resource::RaftClusterJson;
 
 /// Ports of a node and its replicator for clients.
-const NODE: u16 = 5001;
-const REPLICATOR: u16 = 6001;
+const NODE_PORT: u16 = 5001;
+const REPLICATOR_PORT: u16 = 6001;
 
 /// Runs `kubectl raft`, given the arguments after this name.
 pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let result = match Arguments::parse(arguments) {
+    let result = match KubectlPluginArgs::parse(arguments) {
         Ok(Some(arguments)) => call(&arguments),
         Ok(None) => {
             // A closed stdout is not an error.
             let _ = writeln!(std::io::stdout(), "{USAGE}");
             Ok(ExitCode::SUCCESS)
         }
-        Err(problem) => Err(Failure::usage(format!("{problem}; see `kubectl raft --help`"))),
+        Err(problem) => Err(CliError::usage(format!("{problem}; see `kubectl raft --help`"))),
     };
     result.unwrap_or_else(|failure| failure.report())
 }
 
-fn call(arguments: &Arguments) -> Result<ExitCode, Failure> {
+fn call(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     if arguments.is_consumer {
         return consumer::call(arguments);
     }
-    let resource = Resource::get(arguments)?;
+    let resource = RaftClusterJson::get(arguments)?;
     if arguments.command == "logs" {
         logs(arguments)
     } else if arguments.runs_in_a_pod() {
@@ -55,13 +55,14 @@ fn call(arguments: &Arguments) -> Result<ExitCode, Failure> {
 }
 
 /// Runs raftctl in this process, with port-forwards to all pods.
-fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Failure> {
-    let forward = |port| -> Vec<Forward> {
+fn run_here(arguments: &KubectlPluginArgs, resource: &RaftClusterJson) -> Result<ExitCode, CliError> {
+    let forward = |port| -> Vec<PendingPortForward> {
         let pods = (0..resource.pods()).map(|ordinal| format!("pod/{}-{ordinal}", arguments.cluster));
-        pods.map(|pod| Forward::start(arguments, pod, port)).collect()
+        pods.map(|pod| PendingPortForward::start(arguments, pod, port))
+            .collect()
     };
-    let nodes = forward(NODE);
-    let replicators = arguments.uses_replicators().then(|| forward(REPLICATOR));
+    let nodes = forward(NODE_PORT);
+    let replicators = arguments.uses_replicators().then(|| forward(REPLICATOR_PORT));
     // Nodes do not know why a pod cannot be scheduled or started.
     if let Some(problem) = resource.problem().filter(|_| arguments.command == "explain") {
         let _ = writeln!(std::io::stderr(), "The operator reports: {problem}\n");
@@ -69,7 +70,7 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
     let nodes = ports(nodes)?;
     let failures: Option<Vec<&str>> = nodes.iter().map(|port| port.failure.as_deref()).collect();
     if let Some(failures) = failures {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "no pod of RaftCluster {0} can be reached: {1}; see `kubectl describe raft {0}`",
             arguments.cluster,
             failures.first().unwrap_or(&"it has none")
@@ -82,12 +83,14 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
     } else {
         arguments.permission()
     };
-    let (certificates, replicators) = match Certificates::find(arguments, resource, permission) {
-        // The nodes explain most of it. Replicators would refuse the call, and record that in the audit log.
-        Err(_) if arguments.command == "explain" => (Certificates::find(arguments, resource, None)?, None),
+    let (certificates, replicators) = match KubectlCertificates::find(arguments, resource, permission) {
+        // The nodes explain most of it. Replicators would reject the call, and record that in the audit log.
+        Err(_) if arguments.command == "explain" => {
+            (KubectlCertificates::find(arguments, resource, None)?, None)
+        }
         // Anonymous clients may still manage their own consumers.
         Err(_) if arguments.permission() == Some("admin") && resource.allows_anonymous("consume") => {
-            (Certificates::find(arguments, resource, None)?, None)
+            (KubectlCertificates::find(arguments, resource, None)?, None)
         }
         found => (found?, replicators),
     };
@@ -101,20 +104,23 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
     }
     call.extend(arguments.rest.iter().cloned());
     let lacks_read = !certificates.has_identity && !resource.allows_anonymous("read");
-    Ok(run::main(call.into_iter(), Some(Forwarded { lacks_read })))
+    Ok(run::main(
+        call.into_iter(),
+        Some(PortForwardOptions { lacks_read }),
+    ))
 }
 
-fn ports(forwards: Vec<Forward>) -> Result<Vec<Port>, Failure> {
-    forwards.into_iter().map(Forward::port).collect()
+fn ports(forwards: Vec<PendingPortForward>) -> Result<Vec<ForwardedPort>, CliError> {
+    forwards.into_iter().map(PendingPortForward::port).collect()
 }
 
-fn addresses(ports: &[Port]) -> OsString {
+fn addresses(ports: &[ForwardedPort]) -> OsString {
     let addresses = ports.iter().map(|port| format!("127.0.0.1:{}", port.number));
     addresses.collect::<Vec<_>>().join(",").into()
 }
 
 /// Prints the log lines of all nodes and replicators.
-fn logs(arguments: &Arguments) -> Result<ExitCode, Failure> {
+fn logs(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     let selector = arguments.selector();
     let mut command = arguments.kubectl(&[
         "logs",
@@ -130,9 +136,9 @@ fn logs(arguments: &Arguments) -> Result<ExitCode, Failure> {
 }
 
 /// Runs raftctl in a pod of the cluster, where it has all permissions and reaches all ports.
-fn run_in_a_pod(arguments: &Arguments) -> Result<ExitCode, Failure> {
+fn run_in_a_pod(arguments: &KubectlPluginArgs) -> Result<ExitCode, CliError> {
     if arguments.command == "snapshot" && !["-", "-h", "--help"].iter().any(|word| arguments.has_flag(word)) {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "snapshot runs in a pod, without the files of this host: use `kubectl raft snapshot {} save - > FILE`",
             arguments.cluster
         )));
@@ -148,16 +154,16 @@ fn run_in_a_pod(arguments: &Arguments) -> Result<ExitCode, Failure> {
 }
 
 /// Runs a command with the terminal of this process, and returns its exit code.
-fn status_of(command: &mut Command) -> Result<ExitCode, Failure> {
+fn status_of(command: &mut Command) -> Result<ExitCode, CliError> {
     let status = command
         .status()
-        .map_err(|error| Failure::failed(not_started(&error)))?;
+        .map_err(|error| CliError::failed(not_started(&error)))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(ExitCode::from(code.unwrap_or(1)))
 }
 
 /// The output of kubectl, or the last line of its error.
-fn answer(mut command: Command) -> anyhow::Result<String> {
+fn output_of(mut command: Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
@@ -175,8 +181,10 @@ fn not_started(error: &std::io::Error) -> String {
 
 /// The arguments that raftctl gets for those of `kubectl raft`; `None` if it does not run.
 #[cfg(test)]
-pub(crate) fn passed_on(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
-    let arguments = Arguments::parse(arguments)?.filter(|arguments| arguments.command != "logs");
+pub(crate) fn raftctl_arguments(
+    arguments: impl Iterator<Item = OsString>,
+) -> anyhow::Result<Option<Vec<OsString>>> {
+    let arguments = KubectlPluginArgs::parse(arguments)?.filter(|arguments| arguments.command != "logs");
     Ok(arguments.map(|arguments| {
         if arguments.is_consumer {
             consumer::in_the_pod(&arguments.rest, "default.name")

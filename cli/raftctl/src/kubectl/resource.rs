@@ -2,21 +2,21 @@
 
 use serde_json::Value;
 
-use super::{answer, arguments::Arguments};
-use crate::failure::Failure;
+use super::{arguments::KubectlPluginArgs, output_of};
+use crate::failure::CliError;
 
 /// Limits the number of port-forwards. The CRD allows fewer replicas.
 const PODS_MAX: u64 = 16;
 
-pub(super) struct Resource(Value);
+pub(super) struct RaftClusterJson(Value);
 
-impl Resource {
-    pub(super) fn get(arguments: &Arguments) -> Result<Self, Failure> {
+impl RaftClusterJson {
+    pub(super) fn get(arguments: &KubectlPluginArgs) -> Result<Self, CliError> {
         let name = &arguments.cluster;
-        let text = answer(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
+        let text = output_of(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
         let object = text.and_then(|text| Ok(serde_json::from_str(&text)?));
         object.map(Self).map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot read RaftCluster {name}: {error}; see `kubectl get raft --all-namespaces`"
             ))
         })
@@ -39,7 +39,7 @@ impl Resource {
     pub(super) fn allows_anonymous(&self, permission: &str) -> bool {
         let anonymous = self.0.pointer("/spec/access/anonymous").and_then(Value::as_array);
         if permission == "erase" && self.0.pointer("/spec/access").is_some() {
-            // `admin` does not include it. It is of no use without `read`, because the command counts what it erases.
+            // `admin` does not include `erase`, which is of no use without `read`, because the command counts what it erases.
             let is_named = anonymous.into_iter().flatten().any(|given| given == permission);
             return is_named && self.allows_anonymous("read");
         }
@@ -75,7 +75,7 @@ mod tests {
             (json!({"access": {"anonymous": ["erase"]}}), false),
             (json!({"access": {"anonymous": ["erase", "read"]}}), true),
         ] {
-            let resource = Resource(json!({"spec": spec}));
+            let resource = RaftClusterJson(json!({"spec": spec}));
             assert_eq!(resource.allows_anonymous("erase"), expected, "{spec}");
         }
     }

@@ -8,21 +8,21 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
-/// The files of a replicator's data directory, the newest letters first.
+/// The files of a replicator's data directory, the newest dead letters first.
 const FILES: [&str; 2] = ["dead-letters.jsonl", "dead-letters.old.jsonl"];
 
-/// The record of an operation that a replicator gave up, without its content.
+/// The record of an operation that a replicator has skipped, without its content.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub(crate) struct Letter {
+pub(crate) struct DeadLetterSummary {
     pub(crate) index: u64,
     pub(crate) attempts: u64,
     pub(crate) error: String,
 }
 
-/// Returns the letter about an operation, if there is any.
-pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failure> {
+/// Returns the dead letter of an operation, if there is one.
+pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<DeadLetterSummary>, CliError> {
     let mut has_file = false;
     for name in FILES {
         let path = directory.join(name);
@@ -30,7 +30,7 @@ pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failu
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => {
-                return Err(Failure::failed(format!(
+                return Err(CliError::failed(format!(
                     "cannot read {}: {error}",
                     path.display()
                 )));
@@ -38,14 +38,16 @@ pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failu
         };
         has_file = true;
         // The content of operations is skipped while it is read, so a long file takes no memory.
-        for letter in serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<Letter>() {
+        for letter in
+            serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter::<DeadLetterSummary>()
+        {
             match letter {
                 Ok(letter) if letter.index == index => return Ok(Some(letter)),
                 Ok(_) => {}
                 // The replicator is writing the last line.
                 Err(error) if error.is_eof() => break,
                 Err(error) => {
-                    return Err(Failure::failed(format!(
+                    return Err(CliError::failed(format!(
                         "cannot read {}: {error}; remove the corrupt line",
                         path.display()
                     )));
@@ -56,7 +58,7 @@ pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failu
     if has_file {
         return Ok(None);
     }
-    Err(Failure::failed(format!(
+    Err(CliError::failed(format!(
         "{} has no dead letters: give the --data-dir of a replicator with --on-failure skip, on its host",
         directory.display()
     )))

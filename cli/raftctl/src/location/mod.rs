@@ -8,19 +8,19 @@ use raftlog_health::{Situation, member, words};
 use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, NodeStatus, ParkedState};
 use serde::Serialize;
 
-use self::dead_letters::Letter;
+use self::dead_letters::DeadLetterSummary;
 use crate::{
-    attributes::Attributes,
+    attributes::OperationAttributesView,
     executor_status,
-    parking::{Listing, Parked},
+    parking::{ParkedListing, ParkedOperationView},
     text,
 };
 
 /// The stage that an operation has reached.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum State {
-    /// No member that answers has it, and those that do not answer may have committed it.
+pub(crate) enum OperationStage {
+    /// No member that responds has it, and those that do not respond may have committed it.
     Unknown,
     NotAppended,
     /// In the log of a node, and not committed.
@@ -29,20 +29,20 @@ pub(crate) enum State {
     Committed,
     /// Executed by some replicators.
     PartlyExecuted,
-    /// Executed, and no replicator that answers has yet to execute it.
+    /// Executed, and no replicator that responds has yet to execute it.
     Executed,
-    /// Given up by a replicator.
+    /// Skipped by a replicator.
     Skipped,
     /// Set aside by a replicator, which may still execute it.
     Parked,
     /// Parked, and then removed by an administrator.
     Dropped,
-    /// Executed or skipped, and no replicator that answers knows which.
+    /// Executed or skipped, and no replicator that responds knows which.
     #[serde(rename = "unknown")]
     OutcomeUnknown,
 }
 
-impl State {
+impl OperationStage {
     /// The name in JSON.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -63,8 +63,8 @@ impl State {
         !matches!(self, Self::Unknown | Self::NotAppended | Self::Appended)
     }
 
-    /// Whether the operation is not on its way.
-    pub(crate) fn is_wrong(self) -> bool {
+    /// Whether the operation is neither executed nor known to be progressing towards execution.
+    pub(crate) fn is_problem(self) -> bool {
         matches!(
             self,
             Self::Unknown | Self::NotAppended | Self::Skipped | Self::Parked | Self::Dropped
@@ -74,59 +74,60 @@ impl State {
 
 /// The state of an operation, and the nodes that have reached each stage with it.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(crate) struct Location {
+pub(crate) struct OperationLocation {
     pub(crate) index: u64,
-    pub(crate) state: State,
+    pub(crate) state: OperationStage,
     /// Nodes that hold it on disk, or a snapshot with it.
     pub(crate) persisted_on: Vec<u32>,
     /// Nodes whose replicators have executed it.
     pub(crate) executed_on: Vec<u32>,
-    /// Nodes whose replicators have given it up.
+    /// Nodes whose replicators have skipped it.
     pub(crate) skipped_on: Vec<u32>,
     /// Nodes whose replicators hold it as parked.
     pub(crate) parked_on: Vec<u32>,
     /// Nodes whose replicators know that it was dropped.
     pub(crate) dropped_on: Vec<u32>,
-    /// Why it is parked, as far as replicators have told.
+    /// Why it is parked, as far as replicators have reported it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) parked: Vec<Parked>,
+    pub(crate) parked: Vec<ParkedOperationView>,
     /// Nodes whose replicators are past it, and do not know what became of it.
     pub(crate) unknown_on: Vec<u32>,
-    /// Whether any replicator has given it up; `None` if that is unknown, or not decided yet.
+    /// Whether any replicator has skipped it; `None` if that is unknown, or not decided yet.
     pub(crate) skipped: Option<bool>,
-    pub(crate) not_executed: Vec<Waiting>,
+    pub(crate) not_executed: Vec<NodeAwaitingExecution>,
     /// Whether a replicator still has its content; `None` if none of them tells.
     pub(crate) kept: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) dead_letter: Option<Letter>,
+    pub(crate) dead_letter: Option<DeadLetterSummary>,
     /// `None` unless a replicator has returned the operation.
     #[serde(flatten)]
-    pub(crate) attributes: Option<Attributes>,
+    pub(crate) attributes: Option<OperationAttributesView>,
     /// All of this in a few sentences.
     pub(crate) text: String,
 }
 
-impl Location {
+impl OperationLocation {
     /// Whether the replicators may know more than their status. That shows only the latest outcomes of each process, and none above the
     /// executed index.
-    pub(crate) fn is_in_doubt(&self, situation: &Situation<'_>) -> bool {
-        let members = || situation.members.iter();
+    pub(crate) fn is_in_doubt(&self, health: &Situation<'_>) -> bool {
+        let members = || health.members.iter();
         let mut parking = members().filter_map(|view| member::parking(view));
         let may_be_parked = parking.any(|parked| parked.operations > 0 && parked.first_index <= self.index);
-        let is_open =
-            self.state == State::OutcomeUnknown || !self.unknown_on.is_empty() || self.dead_letter.is_some();
+        let is_open = self.state == OperationStage::OutcomeUnknown
+            || !self.unknown_on.is_empty()
+            || self.dead_letter.is_some();
         may_be_parked || is_open && members().any(|view| may_skip(view))
     }
 
-    /// Adds the word of the replicators that were asked.
-    pub(crate) fn add_listing(&mut self, listing: &Listing, situation: &Situation<'_>) {
+    /// Adds the responses of the replicators that were queried.
+    pub(crate) fn add_listing(&mut self, listing: &ParkedListing, health: &Situation<'_>) {
         let index = self.index;
         for &(_, node, outcome) in listing.outcomes.iter().filter(|(of, ..)| *of == index) {
             self.add_outcome(node, outcome, listing.on_leader);
-            self.text = describe(self, situation, index);
+            self.text = describe(self, health, index);
         }
         let parked = listing.parked.iter().filter(|parked| parked.index == index);
-        self.add_parked(parked.cloned().collect(), situation);
+        self.add_parked(parked.cloned().collect(), health);
     }
 
     /// Adds a final outcome that a replicator has on disk. If only the leader's replicator executes, it corrects the other members.
@@ -152,19 +153,22 @@ impl Location {
         }
         (self.state, self.skipped) =
             if is_skipped || !self.skipped_on.is_empty() || self.dead_letter.is_some() {
-                (State::Skipped, Some(true))
+                (OperationStage::Skipped, Some(true))
             } else if !self.parked_on.is_empty() {
-                (State::Parked, None)
+                (OperationStage::Parked, None)
             } else if !self.dropped_on.is_empty() {
-                (State::Dropped, None)
+                (OperationStage::Dropped, None)
             } else if self.not_executed.is_empty() {
-                (State::Executed, self.unknown_on.is_empty().then_some(false))
+                (
+                    OperationStage::Executed,
+                    self.unknown_on.is_empty().then_some(false),
+                )
             } else {
-                (State::PartlyExecuted, None)
+                (OperationStage::PartlyExecuted, None)
             };
     }
 
-    fn add_parked(&mut self, parked: Vec<Parked>, situation: &Situation<'_>) {
+    fn add_parked(&mut self, parked: Vec<ParkedOperationView>, health: &Situation<'_>) {
         if parked.is_empty() {
             return;
         }
@@ -173,7 +177,7 @@ impl Location {
         }
         // The others leave it to the leader.
         let leaves = |node: u32| {
-            situation
+            health
                 .members
                 .iter()
                 .any(|view| view.node == node && member::leaves_execution(view))
@@ -182,10 +186,10 @@ impl Location {
         self.executed_on.retain(is_open);
         self.unknown_on.retain(is_open);
         self.not_executed.retain(|waiting| is_open(&waiting.node));
-        self.state = State::Parked;
+        self.state = OperationStage::Parked;
         self.skipped = None;
         self.parked = parked;
-        self.text = describe(self, situation, self.index);
+        self.text = describe(self, health, self.index);
     }
 }
 
@@ -198,21 +202,24 @@ fn insert(nodes: &mut Vec<u32>, node: u32) {
 
 /// A node whose replicator has not executed the operation.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub(crate) struct NodeAwaitingExecution {
     pub(crate) node: u32,
     pub(crate) reason: String,
 }
 
-/// Finds an operation in the status of all members and in the logs of the replicators that answer.
+/// Finds an operation in the status of all members and in the logs of the replicators that respond.
 pub(crate) fn locate(
     index: u64,
-    situation: &Situation<'_>,
+    health: &Situation<'_>,
     logs: &[GetLogStatusResponse],
-    dead_letter: Option<Letter>,
-) -> Location {
-    let logs: Vec<&GetLogStatusResponse> = logs.iter().filter(|log| is_of(log, situation)).collect();
-    let members = &situation.members;
-    let with = |outcome| situation.nodes_with(|view| outcome_of(view, index) == Some(outcome));
+    dead_letter: Option<DeadLetterSummary>,
+) -> OperationLocation {
+    let logs: Vec<&GetLogStatusResponse> = logs
+        .iter()
+        .filter(|log| is_of_same_cluster(log, health))
+        .collect();
+    let members = &health.members;
+    let with = |outcome| health.nodes_with(|view| outcome_of(view, index) == Some(outcome));
     let executed_on = with(ExecutionOutcome::Executed);
     let skipped_on = with(ExecutionOutcome::Skipped);
     let parked_on = with(ExecutionOutcome::Parked);
@@ -226,39 +233,40 @@ pub(crate) fn locate(
                 .iter()
                 .any(|nodes| !nodes.is_empty())
     };
-    let unknown_on = situation.nodes_with(|view| {
+    let unknown_on = health.nodes_with(|view| {
         outcome_of(view, index) == Some(ExecutionOutcome::Unspecified) && !is_settled(view)
     });
     let waiting = members.iter().filter(|view| outcome_of(view, index).is_none());
-    let not_executed: Vec<Waiting> = waiting.filter_map(|view| why_not_executed(index, view)).collect();
+    let not_executed: Vec<NodeAwaitingExecution> =
+        waiting.filter_map(|view| why_not_executed(index, view)).collect();
     let commits = members.iter().map(|view| view.commit_index);
     let commit = commits.chain(logs.iter().map(|log| log.commit_index)).max();
     let last = members.iter().map(|view| view.last_index).max().max(commit);
     let state = match (commit, last) {
-        _ if dead_letter.is_some() || !skipped_on.is_empty() => State::Skipped,
-        _ if !parked_on.is_empty() => State::Parked,
-        _ if !dropped_on.is_empty() => State::Dropped,
-        (Some(commit), _) if commit >= index && !is_passed => State::Committed,
-        (Some(commit), _) if commit >= index && is_uncertain => State::OutcomeUnknown,
-        (Some(commit), _) if commit >= index && not_executed.is_empty() => State::Executed,
-        (Some(commit), _) if commit >= index => State::PartlyExecuted,
-        (_, Some(last)) if last >= index => State::Appended,
-        _ if sees_all_commits(situation) => State::NotAppended,
-        _ => State::Unknown,
+        _ if dead_letter.is_some() || !skipped_on.is_empty() => OperationStage::Skipped,
+        _ if !parked_on.is_empty() => OperationStage::Parked,
+        _ if !dropped_on.is_empty() => OperationStage::Dropped,
+        (Some(commit), _) if commit >= index && !is_passed => OperationStage::Committed,
+        (Some(commit), _) if commit >= index && is_uncertain => OperationStage::OutcomeUnknown,
+        (Some(commit), _) if commit >= index && not_executed.is_empty() => OperationStage::Executed,
+        (Some(commit), _) if commit >= index => OperationStage::PartlyExecuted,
+        (_, Some(last)) if last >= index => OperationStage::Appended,
+        _ if sees_all_commits(health) => OperationStage::NotAppended,
+        _ => OperationStage::Unknown,
     };
     let kept = (!logs.is_empty()).then(|| logs.iter().any(|log| (1..=index).contains(&log.first_index)));
-    let mut location = Location {
+    let mut location = OperationLocation {
         index,
         state,
-        persisted_on: situation.nodes_with(|view| view.persisted_index >= index),
+        persisted_on: health.nodes_with(|view| view.persisted_index >= index),
         executed_on,
         skipped_on,
         parked_on,
         dropped_on,
         parked: Vec::new(),
         skipped: match state {
-            State::Skipped => Some(true),
-            State::Executed
+            OperationStage::Skipped => Some(true),
+            OperationStage::Executed
                 if !members
                     .iter()
                     .any(|view| may_skip(view) && unknown_on.contains(&view.node)) =>
@@ -274,13 +282,13 @@ pub(crate) fn locate(
         attributes: None,
         text: String::new(),
     };
-    location.text = describe(&location, situation, last.unwrap_or(0));
+    location.text = describe(&location, health, last.unwrap_or(0));
     location
 }
 
 /// Whether every committed operation is in a log that is known here: the leader and every majority have them all.
-fn sees_all_commits(situation: &Situation<'_>) -> bool {
-    situation.leader.is_some() || situation.voters_here().count() >= situation.majority()
+fn sees_all_commits(health: &Situation<'_>) -> bool {
+    health.leader.is_some() || health.voters_here().count() >= health.majority()
 }
 
 /// The outcome of an operation at the replicator of a node; `None` until the executed index has reached it.
@@ -304,16 +312,13 @@ fn may_skip(view: &NodeStatus) -> bool {
     })
 }
 
-/// Whether a replicator belongs to the cluster of the members, as far as any of them answers.
-fn is_of(log: &GetLogStatusResponse, situation: &Situation<'_>) -> bool {
-    situation
-        .clusters
-        .first()
-        .is_none_or(|own| *own == log.cluster_id)
+/// Whether a replicator belongs to the cluster of the members, as far as any of them responds.
+fn is_of_same_cluster(log: &GetLogStatusResponse, health: &Situation<'_>) -> bool {
+    health.clusters.first().is_none_or(|own| *own == log.cluster_id)
 }
 
 /// `None` if the replicator does not have to execute it.
-fn why_not_executed(index: u64, view: &NodeStatus) -> Option<Waiting> {
+fn why_not_executed(index: u64, view: &NodeStatus) -> Option<NodeAwaitingExecution> {
     if member::leaves_execution(view) {
         return None;
     }
@@ -328,63 +333,65 @@ fn why_not_executed(index: u64, view: &NodeStatus) -> Option<Waiting> {
             text::count(index - 1 - executed.min(index - 1), "operation")
         ),
     };
-    Some(Waiting {
+    Some(NodeAwaitingExecution {
         node: view.node,
         reason,
     })
 }
 
-fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String {
+fn describe(location: &OperationLocation, health: &Situation<'_>, last: u64) -> String {
     let index = location.index;
     let mut sentences = Vec::new();
     match location.state {
-        State::Unknown if !situation.has_members() => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
-        State::Unknown => sentences.push(format!(
+        OperationStage::Unknown if !health.has_members() => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
+        OperationStage::Unknown => sentences.push(format!(
             "It is unknown whether operation {index} was appended: the members that answer have operations up to index {last}, and are no majority."
         )),
-        State::NotAppended => sentences.push(format!(
+        OperationStage::NotAppended => sentences.push(format!(
             "Operation {index} has not been appended: the last operation of the cluster has index {last}."
         )),
-        State::Appended => sentences.push(format!(
+        OperationStage::Appended => sentences.push(format!(
             "Operation {index} is appended, and {}: {} of {} voters hold it on disk as far as known, and it needs {}.",
-            if sees_all_commits(situation) { "not committed" } else { "not known to be committed" },
+            if sees_all_commits(health) { "not committed" } else { "not known to be committed" },
             location.persisted_on.len(),
-            situation.voters,
-            situation.majority()
+            health.voters,
+            health.majority()
         )),
-        State::Committed if !situation.has_members() => sentences.push(format!(
+        OperationStage::Committed if !health.has_members() => sentences.push(format!(
             "Operation {index} is committed, and it is unknown whether it was executed, as no member answers."
         )),
-        State::Committed if situation.members.len() < situation.configuration.len() => sentences.push(format!(
+        OperationStage::Committed if health.members.len() < health.configuration.len() => sentences.push(format!(
             "Operation {index} is committed, and no member that answers has executed it."
         )),
-        State::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
-        State::Executed | State::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(
+        OperationStage::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
+        OperationStage::Executed | OperationStage::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(
             "Operation {index} is committed and executed, and it is unknown by which replicator."
         )),
-        State::Executed | State::PartlyExecuted => sentences.push(format!(
+        OperationStage::Executed | OperationStage::PartlyExecuted => sentences.push(format!(
             "Operation {index} is committed, and executed on {}.",
             words::nodes(&location.executed_on)
         )),
-        State::OutcomeUnknown => sentences.push(format!(
+        OperationStage::OutcomeUnknown => sentences.push(format!(
             "Operation {index} is committed, and it is unknown whether it was executed or skipped: replicators remember that only for a \
              while, and not after a restore or if they have lost their data. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
         )),
-        State::Parked => sentences.extend(describe_parked(location)),
-        State::Dropped => sentences.push(format!(
+        OperationStage::Parked => sentences.extend(describe_parked(location)),
+        OperationStage::Dropped => sentences.push(format!(
             "Operation {index} is committed, but was parked and then dropped on {}. To execute it after all, submit it again.",
             words::nodes(&location.dropped_on)
         )),
-        State::Skipped if location.skipped_on.is_empty() => sentences.extend(location.dead_letter.is_none().then(|| {
+        OperationStage::Skipped if location.skipped_on.is_empty() => sentences.extend(location.dead_letter.is_none().then(|| {
             format!("Operation {index} is committed, but was skipped. The dead letters of the leader at that time have the error.")
         })),
-        State::Skipped => sentences.push(format!(
+        OperationStage::Skipped => sentences.push(format!(
             "Operation {index} is committed, but was skipped on {}, where the dead letters have the error.",
             words::nodes(&location.skipped_on)
         )),
     }
-    if matches!(location.state, State::Skipped | State::Parked | State::Dropped)
-        && !location.executed_on.is_empty()
+    if matches!(
+        location.state,
+        OperationStage::Skipped | OperationStage::Parked | OperationStage::Dropped
+    ) && !location.executed_on.is_empty()
     {
         sentences.push(format!(
             "It was executed only on {}.",
@@ -406,12 +413,12 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
     }
     if matches!(
         location.state,
-        State::Committed | State::PartlyExecuted | State::OutcomeUnknown
+        OperationStage::Committed | OperationStage::PartlyExecuted | OperationStage::OutcomeUnknown
     ) {
         let waiting = location.not_executed.iter();
         sentences.extend(waiting.map(|waiting| format!("Node {} waits: {}.", waiting.node, waiting.reason)));
     }
-    if location.kept == Some(false) && location.state != State::Parked {
+    if location.kept == Some(false) && location.state != OperationStage::Parked {
         sentences.push(
             "No replicator that answers still keeps its content, as their --retain flags limit what they keep.".to_owned(),
         );
@@ -419,7 +426,7 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
     sentences.join(" ")
 }
 
-fn describe_parked(location: &Location) -> Vec<String> {
+fn describe_parked(location: &OperationLocation) -> Vec<String> {
     let index = location.index;
     let first = format!(
         "Operation {index} is committed, and parked on {}.",
@@ -428,7 +435,7 @@ fn describe_parked(location: &Location) -> Vec<String> {
     let Some(parked) = location.parked.first() else {
         return vec![first, format!("`raftctl parked list {index}` shows why.")];
     };
-    // The member that made the attempts may not have answered.
+    // The member that made the attempts may not have responded.
     let failure = match text::printable(parked.error.trim_end_matches('.').as_bytes()) {
         error if error.is_empty() => format!("; {}", parked.error_or_hint()),
         error => format!(" after {}: {error}", text::count(parked.attempts, "attempt")),

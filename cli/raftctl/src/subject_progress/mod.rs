@@ -1,4 +1,4 @@
-//! Says how far a consumer is with one subject, and why it is no further, for `explain --subject` and the live page. Pure.
+//! Says how far a consumer is with one subject, and why it is no further, for `explain --subject` and the web UI. Pure.
 
 mod causes;
 #[cfg(test)]
@@ -9,12 +9,12 @@ use raftlog_http_api::SubjectProgressJson;
 use raftlog_proto::v1::{SubjectProgress, SubjectState};
 use serde::Serialize;
 
-use self::causes::Cause;
+use self::causes::SubjectWaitCause;
 use crate::text::{count, printable};
 
 /// The progress of a consumer. Its JSON leaves out the fields that the consumer's `queue` has.
 #[derive(Debug, Serialize)]
-pub(crate) struct Progress {
+pub(crate) struct SubjectProgressReport {
     /// The name of the state in the HTTP API.
     #[serde(skip)]
     pub(crate) state: &'static str,
@@ -24,10 +24,10 @@ pub(crate) struct Progress {
     #[serde(skip)]
     pub(crate) error: String,
     /// All reasons for which the subject waits. Removing only one of them may not help.
-    pub(crate) causes: Vec<Cause>,
+    pub(crate) causes: Vec<SubjectWaitCause>,
 }
 
-impl Progress {
+impl SubjectProgressReport {
     /// `observed` has to come from a list of the consumers of this subject.
     pub(crate) fn of(observed: &ObservedConsumer, subject: &str) -> Self {
         let queue = observed.consumer.queue.clone().unwrap_or_default();
@@ -40,7 +40,7 @@ impl Progress {
     }
 
     /// The first cause that needs somebody's attention.
-    pub(crate) fn problem(&self) -> Option<&Cause> {
+    pub(crate) fn problem(&self) -> Option<&SubjectWaitCause> {
         self.causes.iter().find(|cause| cause.is_problem())
     }
 }

@@ -8,23 +8,23 @@ use raftlog_proto::v1::{
 };
 use serde_json::json;
 
-use super::Progress;
+use super::SubjectProgressReport;
 
 const HOUR_MICROS: u64 = 3_600_000_000;
 
 #[derive(Default)]
-struct Parts {
+struct SubjectProgressFixture {
     settings: ConsumerSettings,
     status: ConsumerStatus,
     causes: ConsumerCauses,
     queue: SubjectProgress,
 }
 
-type Change = fn(&mut Parts);
+type ProgressFixtureEdit = fn(&mut SubjectProgressFixture);
 
 /// The progress of consumer `c`, whose workers pull, with operation 7.
-fn progress(subject: &str, state: SubjectState, change: Change) -> Progress {
-    let mut parts = Parts::default();
+fn progress(subject: &str, state: SubjectState, change: ProgressFixtureEdit) -> SubjectProgressReport {
+    let mut parts = SubjectProgressFixture::default();
     parts.status.waiting_pulls = 1;
     parts.queue.index = 7;
     parts.queue.set_state(state);
@@ -40,7 +40,7 @@ fn progress(subject: &str, state: SubjectState, change: Change) -> Progress {
         parked: Vec::new(),
         time_micros: HOUR_MICROS,
     };
-    Progress::of(&observed, subject)
+    SubjectProgressReport::of(&observed, subject)
 }
 
 fn queue_of(subject: &str) -> Queue {
@@ -62,14 +62,14 @@ fn prefix(text: &str) -> ConsumerFilter {
 
 #[test]
 fn only_the_causes_that_affect_the_subject_are_named() {
-    let pause: Change = |it| it.status.paused = true;
-    let stop_workers: Change = |it| it.status.waiting_pulls = 0;
-    let fill_table: Change = |it| it.status.set_stalled(ConsumerStall::TooManyQueues);
-    let block: Change = |it| {
+    let pause: ProgressFixtureEdit = |it| it.status.paused = true;
+    let stop_workers: ProgressFixtureEdit = |it| it.status.waiting_pulls = 0;
+    let fill_table: ProgressFixtureEdit = |it| it.status.set_stalled(ConsumerStall::TooManyQueues);
+    let block: ProgressFixtureEdit = |it| {
         it.settings.set_order(ConsumerOrder::Log);
         it.causes.oldest_failing = Some(queue_of(""));
     };
-    let rows: [(SubjectState, Change, &str, &str); 17] = [
+    let rows: [(SubjectState, ProgressFixtureEdit, &str, &str); 17] = [
         (Done, pause, "", "before its start"),
         (Parked, pause, "parked paused", "retry c --subject a/1`"),
         (Behind, stop_workers, "no-workers", "start the"),

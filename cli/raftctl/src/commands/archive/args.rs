@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use raftlog_archive::{ArchiveLocation, restore::RestoreTarget};
 use raftlog_client::Endpoint;
 
-use super::keep::Keep;
-use crate::archives::BucketArgs;
+use super::keep::ArchiveRetentionPeriod;
+use crate::archives::BucketFlags;
 
 /// The longest interval that a flag accepts.
 const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
@@ -19,7 +19,7 @@ pub(crate) struct ArchiveArgs {
     #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = ArchiveLocation::parse)]
     pub(super) url: Option<ArchiveLocation>,
     #[command(flatten)]
-    pub(super) bucket: BucketArgs,
+    pub(super) bucket: BucketFlags,
     /// Longest time until a committed operation is in the archive
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]
     pub(super) flush_interval: Duration,
@@ -32,7 +32,7 @@ pub(crate) struct ArchiveArgs {
     /// Delete what is not needed to restore the cluster as it was within this period, such as 30d; 6m are six minutes, and
     /// 6months six months. Of a cluster with --retain-all, only snapshots are deleted [default: keep everything]
     #[arg(long, value_name = "DURATION", value_parser = keep)]
-    pub(super) keep: Option<Keep>,
+    pub(super) keep: Option<ArchiveRetentionPeriod>,
     /// Time for which the archive keeps data that 'raftctl erase' has erased, so that 'restore --ignore-erasure' can undo a mistake
     #[arg(long, env = "RAFTCTL_ARCHIVE_ERASE_AFTER", value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
     pub(super) erase_after: Duration,
@@ -61,16 +61,16 @@ pub(super) enum ArchiveCommand {
         location: Option<ArchiveLocation>,
     },
     /// Print archived operations, as 'raftctl watch' prints those of a cluster
-    Read(ReadArgs),
+    Read(ArchiveReadArgs),
     /// Create the data directory of a new cluster from the archive
     ///
     /// The directory belongs to the only voter of a new cluster, with the operations up to --at. The command describes the result and
     /// asks for confirmation.
-    Restore(RestoreArgs),
+    Restore(ArchiveRestoreArgs),
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ReadArgs {
+pub(super) struct ArchiveReadArgs {
     /// URL of the archive, instead of --from
     #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
     pub(super) location: Option<ArchiveLocation>,
@@ -96,7 +96,7 @@ pub(super) struct ReadArgs {
 
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
-pub(super) struct RestoreArgs {
+pub(super) struct ArchiveRestoreArgs {
     /// URL of the archive, instead of --from
     #[arg(value_name = "URL", value_parser = ArchiveLocation::parse)]
     pub(super) location: Option<ArchiveLocation>,
@@ -153,8 +153,8 @@ fn interval(text: &str) -> anyhow::Result<Duration> {
     }
 }
 
-fn keep(text: &str) -> anyhow::Result<Keep> {
-    Ok(Keep {
+fn keep(text: &str) -> anyhow::Result<ArchiveRetentionPeriod> {
+    Ok(ArchiveRetentionPeriod {
         period: period(text)?,
         text: text.split_whitespace().collect(),
     })

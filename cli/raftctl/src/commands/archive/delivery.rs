@@ -8,7 +8,7 @@ use serde::Serialize;
 
 /// The restored operations that may not have been delivered.
 #[derive(Serialize)]
-pub(super) struct Undelivered {
+pub(super) struct UndeliveredOperations {
     executor: &'static str,
     from_index: u64,
     /// The archive has a record of the executor's progress. Otherwise `from_index` is 1.
@@ -21,7 +21,7 @@ pub(super) struct Undelivered {
 }
 
 /// `None` if no operation is left to deliver.
-pub(super) fn undelivered(restore: &ArchiveRestore<'_>) -> Option<Undelivered> {
+pub(super) fn undelivered(restore: &ArchiveRestore<'_>) -> Option<UndeliveredOperations> {
     let (executor, delivery) = restore.delivery?;
     let (from_index, recorded) = match delivery {
         ArchivedDeliveryState::Complete => return None,
@@ -63,7 +63,7 @@ pub(super) fn undelivered(restore: &ArchiveRestore<'_>) -> Option<Undelivered> {
         "operations from {from_index} to {last} may not have been delivered, and count as executed: {why}. To deliver them, run \
          '{command}' with the destination and the credentials of the executor. Add --order log unless it had --parallel, {form}{missing}"
     );
-    Some(Undelivered {
+    Some(UndeliveredOperations {
         executor: kind,
         from_index,
         recorded,

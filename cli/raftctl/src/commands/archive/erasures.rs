@@ -4,7 +4,7 @@ use raftlog_archive::restore::ArchiveRestore;
 
 use crate::text::count;
 
-/// Whether stubs enter the node's log, which then has other hashes than the archived cluster.
+/// Whether tombstones enter the node's log, which then has other hashes than the archived cluster.
 pub(super) fn changes_hashes(restore: &ArchiveRestore<'_>, has_replicator: bool) -> bool {
     !has_replicator && (restore.undone.is_some() || restore.enforced_erasures().next().is_some())
 }

@@ -12,15 +12,15 @@ use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::args::RestoreArgs;
-use crate::failure::Failure;
+use super::args::ArchiveRestoreArgs;
+use crate::failure::CliError;
 
 /// Set once the cluster is formed. A volume that is lost later must not be restored, because the other members have newer data.
 const FORMED: &str = "RAFTCTL_FORMED";
 
 /// The UID of the RaftCluster, and a digest of what it erases.
 const RESTORE_FOR: &str = "RAFTCTL_RESTORE_FOR";
-/// A file in the data directory with that value and the [`Report`]. The pod may be replaced before the operator has read
+/// A file in the data directory with that value and the [`PodRestoreReport`]. The pod may be replaced before the operator has read
 /// its result.
 const RECEIPT: &str = "restored.json";
 
@@ -29,7 +29,7 @@ const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// The report of a restore for the operator.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(super) struct PodRestoreReport {
     /// The last restored operation.
     pub(super) index: u64,
     /// The delivery state of the executor `http` or `exec`, in one line for people.
@@ -38,8 +38,8 @@ pub(super) struct Report {
     pub(super) erased: Option<u64>,
 }
 
-/// Whether this is the first pod, at its first start. Removes the rest of an interrupted restore.
-pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
+/// Whether this is the first pod, at its first start. Removes the files left by an interrupted restore.
+pub(super) fn is_due(arguments: &ArchiveRestoreArgs) -> Result<bool, CliError> {
     let is_formed = env::var_os(FORMED).is_some_and(|value| !value.is_empty());
     if node_number(&hostname()) != Ok(1) {
         return Ok(false);
@@ -63,7 +63,7 @@ pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
 }
 
 /// Tells the operator the result.
-pub(super) fn report_restored(directory: &Path, result: &Report) {
+pub(super) fn report_restored(directory: &Path, result: &PodRestoreReport) {
     if let Err(error) = write_receipt(directory, &owner(), result) {
         eprintln!(
             "raftctl: cannot write {RECEIPT} in {}: {error}; the restore is complete",
@@ -73,7 +73,7 @@ pub(super) fn report_restored(directory: &Path, result: &Report) {
     report(&receipt(&owner(), result));
 }
 
-fn receipt(owner: &str, result: &Report) -> Value {
+fn receipt(owner: &str, result: &PodRestoreReport) -> Value {
     let mut receipt = json!(result);
     receipt["for"] = json!(owner);
     receipt
@@ -83,7 +83,7 @@ fn owner() -> String {
     env::var(RESTORE_FOR).unwrap_or_default()
 }
 
-fn write_receipt(directory: &Path, owner: &str, result: &Report) -> io::Result<()> {
+fn write_receipt(directory: &Path, owner: &str, result: &PodRestoreReport) -> io::Result<()> {
     if owner.is_empty() {
         return Ok(());
     }
@@ -93,9 +93,9 @@ fn write_receipt(directory: &Path, owner: &str, result: &Report) -> io::Result<(
 }
 
 /// The result of an earlier restore for the same RaftCluster.
-fn restored_before(directory: &Path, owner: &str) -> Option<Report> {
+fn restored_before(directory: &Path, owner: &str) -> Option<PodRestoreReport> {
     let receipt: Value = serde_json::from_slice(&fs::read(directory.join(RECEIPT)).ok()?).ok()?;
-    Report::deserialize(&receipt)
+    PodRestoreReport::deserialize(&receipt)
         .ok()
         .filter(|_| receipt.get("for") == Some(&json!(owner)))
 }
@@ -108,15 +108,15 @@ pub(super) fn report(result: &Value) {
 }
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.
-fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool, Failure> {
-    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?;
-    let identity = Identity::load(&mut disk).map_err(Failure::failed)?;
+fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool, CliError> {
+    let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
+    let identity = Identity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some() {
         return Ok(false);
     }
     // Only the node's directory shows that a restore has written to the other, so it is emptied last.
     if let Some(replicator) = replicator
-        && HistoryStart::load(&mut disk).map_err(Failure::failed)?.is_some()
+        && HistoryStart::load(&mut disk).map_err(CliError::failed)?.is_some()
     {
         clear_unused_replicator(replicator)?;
     }
@@ -124,12 +124,12 @@ fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool,
     Ok(true)
 }
 
-/// Fails if the replicator has ever met a node: then no interrupted restore has left these directories.
-fn clear_unused_replicator(directory: &Path) -> Result<(), Failure> {
-    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?;
-    let identity = Identity::load(&mut disk).map_err(Failure::failed)?;
+/// Fails if the replicator has ever connected to a node: then no interrupted restore has left these directories.
+fn clear_unused_replicator(directory: &Path) -> Result<(), CliError> {
+    let mut disk = FileDisk::open(directory).map_err(CliError::failed)?;
+    let identity = Identity::load(&mut disk).map_err(CliError::failed)?;
     if identity.is_some_and(|identity| identity.paired.is_some()) {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "{} belongs to a replicator that has run, and may have the only copy of its history: restore into another volume",
             directory.display()
         )));
@@ -137,8 +137,8 @@ fn clear_unused_replicator(directory: &Path) -> Result<(), Failure> {
     remove_files(directory)
 }
 
-fn remove_files(directory: &Path) -> Result<(), Failure> {
-    let failed = |error| Failure::failed(format!("cannot empty {}: {error}", directory.display()));
+fn remove_files(directory: &Path) -> Result<(), CliError> {
+    let failed = |error| CliError::failed(format!("cannot empty {}: {error}", directory.display()));
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let kind = entry.file_type().map_err(failed)?;
@@ -160,7 +160,7 @@ mod tests {
     fn only_a_restore_for_the_same_raft_cluster_counts_as_done() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(restored_before(directory.path(), "a"), None);
-        let result = Report {
+        let result = PodRestoreReport {
             index: 7,
             delivery: Some("all".into()),
             erased: Some(2),
@@ -169,9 +169,9 @@ mod tests {
         let found = ["a", "b", ""].map(|owner| restored_before(directory.path(), owner));
         assert_eq!(found, [Some(result), None, None]);
         fs::write(directory.path().join(RECEIPT), r#"{"for":"a","index":7}"#).unwrap();
-        let released = Report {
+        let released = PodRestoreReport {
             index: 7,
-            ..Report::default()
+            ..PodRestoreReport::default()
         };
         assert_eq!(restored_before(directory.path(), "a"), Some(released));
     }

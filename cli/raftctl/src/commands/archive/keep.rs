@@ -6,13 +6,13 @@ use crate::text::count;
 
 /// The value of `--keep`.
 #[derive(Clone, Debug)]
-pub(super) struct Keep {
+pub(super) struct ArchiveRetentionPeriod {
     pub(super) period: Duration,
     /// As it was given.
     pub(super) text: String,
 }
 
-impl Keep {
+impl ArchiveRetentionPeriod {
     pub(super) fn notice(&self) -> String {
         format!(
             "--keep {} is read as {}: what is older, and not needed to restore that period, is deleted",
@@ -67,7 +67,7 @@ mod tests {
             ("24h", "1 day", false),
             ("6M", "182 days 15 hours 21 minutes 36 seconds", false),
         ] {
-            let keep = Keep {
+            let keep = ArchiveRetentionPeriod {
                 period: humantime::parse_duration(text).unwrap(),
                 text: text.to_owned(),
             };

@@ -5,14 +5,14 @@ use serde::Serialize;
 
 use super::{utc, warn};
 use crate::{
-    common::Common,
-    failure::Failure,
-    output::{Format, Output, Records, table},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, RecordPrinter, table},
 };
 
 /// Archived operations without gaps.
 #[derive(Serialize)]
-struct ChainView {
+struct ArchiveListRow {
     cluster: String,
     first: u64,
     last: u64,
@@ -26,7 +26,7 @@ struct ChainView {
     parent_index: Option<u64>,
 }
 
-pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Failure> {
+pub(super) async fn run(common: &CommandContext, store: &ArchiveStore) -> Result<(), CliError> {
     let mut views = Vec::new();
     let mut has_problems = false;
     for cluster in store.clusters().await? {
@@ -34,7 +34,7 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Fai
         warn(&found.problems);
         has_problems |= !found.problems.is_empty();
         let parent = found.parent;
-        views.extend(found.chains.into_iter().map(|chain| ChainView {
+        views.extend(found.chains.into_iter().map(|chain| ArchiveListRow {
             cluster: found.cluster.clone(),
             first: chain.first,
             last: chain.last,
@@ -47,11 +47,11 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Fai
             parent_index: parent.as_ref().map(|parent| parent.index),
         }));
     }
-    let mut output = Output::stdout();
-    if common.output == Format::Table {
+    let mut output = BufferedStdout::stdout();
+    if common.output == OutputFormat::Table {
         output.line(&rows(store, &views, has_problems))?;
     } else {
-        let mut records = Records::new(common.output);
+        let mut records = RecordPrinter::new(common.output);
         for view in &views {
             records.record(&mut output, view, &[], view.last.to_string().as_bytes())?;
         }
@@ -59,7 +59,7 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Fai
     output.flush()
 }
 
-fn rows(store: &ArchiveStore, views: &[ChainView], has_problems: bool) -> String {
+fn rows(store: &ArchiveStore, views: &[ArchiveListRow], has_problems: bool) -> String {
     if views.is_empty() && has_problems {
         return format!("{} contains no operations that can be read.", store.url());
     }

@@ -24,15 +24,15 @@ use args::ArchiveCommand;
 
 use crate::{
     archives::{self, print_warning, utc},
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     text,
 };
 
 /// Maximum number of corrupt objects of a cluster that `list` and `restore` report.
 const WARNINGS_MAX: usize = 10;
 
-pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: ArchiveArgs) -> Result<(), CliError> {
     let url = arguments.url.clone();
     let options = arguments.bucket.clone().into();
     let open = |location, if_missing| open(location, if_missing, &options);
@@ -75,9 +75,9 @@ fn open(
     location: Option<ArchiveLocation>,
     if_missing: MissingDirectoryPolicy,
     options: &BucketOptions,
-) -> Result<ArchiveStore, Failure> {
+) -> Result<ArchiveStore, CliError> {
     let location = location.ok_or_else(|| {
-        Failure::usage(
+        CliError::usage(
             "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
         )
     })?;
@@ -85,18 +85,18 @@ fn open(
 }
 
 /// The given cluster, or else the only cluster in the archive.
-async fn cluster(store: &ArchiveStore, given: Option<u64>) -> Result<u64, Failure> {
+async fn cluster(store: &ArchiveStore, given: Option<u64>) -> Result<u64, CliError> {
     let clusters = store.clusters().await?;
     match (given, clusters.as_slice()) {
         (Some(given), clusters) if clusters.contains(&given) => Ok(given),
         (None, [only]) => Ok(*only),
-        (_, []) => Err(Failure::failed(format!(
+        (_, []) => Err(CliError::failed(format!(
             "{} contains no archive: check the URL",
             store.url()
         ))),
         (_, clusters) => {
             let ids: Vec<_> = clusters.iter().map(|cluster| text::id(*cluster)).collect();
-            Err(Failure::usage(format!(
+            Err(CliError::usage(format!(
                 "{} contains the clusters {}: give --cluster ID",
                 store.url(),
                 ids.join(", ")

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::text;
 
 #[derive(Debug, Default, Serialize)]
-struct State {
+struct ArchiverState {
     cluster_id: Option<String>,
     /// The last archived operation; `None` until the archiver has looked at the archive.
     index: Option<u64>,
@@ -49,14 +49,14 @@ struct State {
 
 /// The state of an archiver.
 #[derive(Debug)]
-pub(super) struct Monitor {
-    state: Mutex<State>,
+pub(super) struct ArchiverMonitor {
+    state: Mutex<ArchiverState>,
     registry: Registry,
-    metrics: Metrics,
+    metrics: ArchiverMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ArchiverMetrics {
         /// Last archived operation
         index: Gauge<u64, AtomicU64> = "raftlog_archive_index",
         /// Length of all archived objects of the cluster
@@ -80,9 +80,9 @@ raftlog_metrics::declare! {
     }
 }
 
-impl Monitor {
+impl ArchiverMonitor {
     pub(super) fn new() -> Self {
-        let metrics = Metrics::default();
+        let metrics = ArchiverMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
         Self {
@@ -92,7 +92,7 @@ impl Monitor {
         }
     }
 
-    pub(super) fn note(&self, event: &ArchiverEvent) {
+    pub(super) fn record(&self, event: &ArchiverEvent) {
         let mut state = self.state();
         match event {
             ArchiverEvent::Begun(cluster, end) => {
@@ -155,23 +155,23 @@ impl Monitor {
             ArchiverEvent::Failing(error) => state.failure = Some(error.to_string()),
             ArchiverEvent::Deleted(_) => state.retention_problem = None,
         }
-        self.conclude(&mut state);
+        self.update_health(&mut state);
     }
 
     /// Notes that the archiver ended with an error. It will be started again.
     pub(super) fn failed(&self, why: String) {
         let mut state = self.state();
         state.failure = Some(why);
-        self.conclude(&mut state);
+        self.update_health(&mut state);
     }
 
-    fn archived(&self, state: &mut State, index: u64) {
+    fn archived(&self, state: &mut ArchiverState, index: u64) {
         state.index = Some(index);
         state.failure = None;
         self.metrics.index.set(index);
     }
 
-    fn conclude(&self, state: &mut State) {
+    fn update_health(&self, state: &mut ArchiverState) {
         state.problem = state.failure.as_ref().or(state.damage.as_ref()).cloned();
         self.metrics
             .consumers_failing
@@ -185,12 +185,12 @@ impl Monitor {
             .set((state.restorable == Some(true)).into());
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ArchiverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Probe for Monitor {
+impl Probe for ArchiverMonitor {
     fn ready(&self) -> ProbeResult {
         let problem = self.state().problem.clone();
         ProbeResult {
@@ -216,47 +216,47 @@ mod tests {
 
     #[test]
     fn successful_writes_do_not_make_an_unrestorable_archive_healthy() {
-        let monitor = Monitor::new();
+        let monitor = ArchiverMonitor::new();
         let end = ArchivePosition::default();
-        monitor.note(&ArchiverEvent::Begun(7, end));
+        monitor.record(&ArchiverEvent::Begun(7, end));
         assert_eq!(monitor.status()["restorable"], Value::Null);
-        monitor.note(&ArchiverEvent::Unrestorable(ArchiveError::temporary("a hole")));
+        monitor.record(&ArchiverEvent::Unrestorable(ArchiveError::temporary("a hole")));
         for event in [ArchiverEvent::Archived(end), ArchiverEvent::Begun(7, end)] {
-            monitor.note(&event);
+            monitor.record(&event);
             assert_eq!(monitor.status()["problem"], "a hole");
             assert!(!monitor.ready().yes && monitor.metrics.failing.get() == 1);
         }
-        monitor.note(&ArchiverEvent::Restorable);
+        monitor.record(&ArchiverEvent::Restorable);
         assert!(monitor.ready().yes && monitor.metrics.restorable.get() == 1);
     }
 
     #[test]
     fn status_has_the_last_operation_and_the_present_problem() {
-        let monitor = Monitor::new();
+        let monitor = ArchiverMonitor::new();
         let position = ArchivePosition::at;
-        monitor.note(&ArchiverEvent::Begun(7, position(3)));
-        monitor.note(&ArchiverEvent::Size(1_000));
-        monitor.note(&ArchiverEvent::Failing(ArchiveError::temporary(
+        monitor.record(&ArchiverEvent::Begun(7, position(3)));
+        monitor.record(&ArchiverEvent::Size(1_000));
+        monitor.record(&ArchiverEvent::Failing(ArchiveError::temporary(
             "no route to the store",
         )));
         let status = monitor.status();
         assert_eq!((&status["index"], &status["bytes"]), (&json!(3), &json!(1_000)));
         assert_eq!(status["problem"], "no route to the store");
         assert!(!monitor.ready().yes);
-        monitor.note(&ArchiverEvent::Archived(position(9)));
+        monitor.record(&ArchiverEvent::Archived(position(9)));
         assert_eq!(monitor.status()["index"], 9);
         assert!(monitor.ready().yes);
-        monitor.note(&ArchiverEvent::Missed(10, 20));
-        monitor.note(&ArchiverEvent::NoSnapshot(ArchiveError::temporary("no room")));
+        monitor.record(&ArchiverEvent::Missed(10, 20));
+        monitor.record(&ArchiverEvent::NoSnapshot(ArchiveError::temporary("no room")));
         assert_eq!(monitor.status()["gap_index"], 20);
         assert_eq!(monitor.status()["snapshot_problem"], "no room");
-        monitor.note(&ArchiverEvent::Snapshot(position(20)));
+        monitor.record(&ArchiverEvent::Snapshot(position(20)));
         assert_eq!(monitor.status()["snapshot_problem"], Value::Null);
-        monitor.note(&ArchiverEvent::NotDeleted(ArchiveError::temporary(
+        monitor.record(&ArchiverEvent::NotDeleted(ArchiveError::temporary(
             "access is denied",
         )));
         assert_eq!(monitor.status()["retention_problem"], "access is denied");
-        monitor.note(&ArchiverEvent::Deleted(0));
+        monitor.record(&ArchiverEvent::Deleted(0));
         assert_eq!(monitor.status()["retention_problem"], Value::Null);
     }
 }

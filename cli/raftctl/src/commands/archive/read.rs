@@ -8,16 +8,16 @@ use raftlog_archive::{
 };
 use raftlog_proto::v1::LoggedOperation;
 
-use super::{args::ReadArgs, cluster};
+use super::{args::ArchiveReadArgs, cluster};
 use crate::{
-    common::Common,
-    failure::Failure,
-    logged_operation::{self, Columns},
-    output::{Output, Records},
+    common::CommandContext,
+    failure::CliError,
+    logged_operation::{self, OperationColumns},
+    output::{BufferedStdout, RecordPrinter},
     wildcards,
 };
 
-impl ReadArgs {
+impl ArchiveReadArgs {
     fn has_filter(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
@@ -39,21 +39,25 @@ impl ReadArgs {
     }
 }
 
-pub(super) fn check_range(arguments: &ReadArgs) -> Result<(), Failure> {
+pub(super) fn check_range(arguments: &ArchiveReadArgs) -> Result<(), CliError> {
     match (arguments.first, arguments.last) {
-        (Some(first), Some(last)) if first > last => Err(Failure::usage(format!(
+        (Some(first), Some(last)) if first > last => Err(CliError::usage(format!(
             "--first {first} is after --last {last}, and both are indexes: exchange them, or use --tail N for the last N operations"
         ))),
         _ => Ok(()),
     }
 }
 
-pub(super) async fn run(common: &Common, store: &ArchiveStore, arguments: &ReadArgs) -> Result<(), Failure> {
+pub(super) async fn run(
+    common: &CommandContext,
+    store: &ArchiveStore,
+    arguments: &ArchiveReadArgs,
+) -> Result<(), CliError> {
     let cluster = cluster(store, arguments.cluster).await?;
     let contents = store.contents(cluster).await?;
     let end = match store.end(&contents).await {
         Ok(end) => end.index,
-        // The count has no end to begin at.
+        // Without the end of the archive, the last operations cannot be counted.
         Err(error) if error.is_temporary() || (arguments.tail.is_some() && arguments.last.is_none()) => {
             return Err(error.into());
         }
@@ -72,7 +76,7 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore, arguments: &ReadA
         None => first,
     };
     if first > last {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "{} has no operations in that range: 'raftctl archive list --from URL' shows those that it has",
             store.url()
         )));
@@ -87,12 +91,12 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore, arguments: &ReadA
         _ => Some(first..=last),
     };
     let columns = if arguments.has_filter() {
-        Columns::WithSubjects
+        OperationColumns::WithSubjects
     } else {
-        Columns::Usual
+        OperationColumns::Usual
     };
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
     let mut has_match = false;
     let mut print = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| {
         for operation in arguments.select(operations) {
@@ -114,12 +118,12 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore, arguments: &ReadA
 async fn last_matches(
     store: &ArchiveStore,
     contents: &ArchiveContents,
-    arguments: &ReadArgs,
+    arguments: &ArchiveReadArgs,
     range: RangeInclusive<u64>,
     count: u64,
-) -> Result<Option<RangeInclusive<u64>>, Failure> {
+) -> Result<Option<RangeInclusive<u64>>, CliError> {
     let mut indexes = VecDeque::<u64>::new();
-    let mut note = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| -> Result<(), Failure> {
+    let mut note = |_: &ArchiveObjectHead, operations: Vec<ArchivedOperation>| -> Result<(), CliError> {
         for operation in arguments.select(operations) {
             if indexes.len() as u64 == count {
                 indexes.pop_front();

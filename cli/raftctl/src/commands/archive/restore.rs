@@ -16,30 +16,30 @@ use raftlog_storage::FileDisk;
 use serde::Serialize;
 
 use super::{
-    args::RestoreArgs,
+    args::ArchiveRestoreArgs,
     cluster,
-    delivery::{self, Undelivered},
+    delivery::{self, UndeliveredOperations},
     erasures, first_start, print_warning, rewind, utc, warn,
 };
 use crate::{
     attributes,
-    commands::new_directory::{NewDirectory, RestoredView},
-    common::Common,
-    failure::Failure,
-    output::{Format, Output, transfer_bar},
+    commands::new_directory::{RestoreDestination, RestoredDirectoryView},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, transfer_bar},
     text,
 };
 
 /// The result of `--dry-run`.
 #[derive(Serialize)]
-struct PlanView {
+struct RestorePlanView {
     archived_cluster_id: String,
     /// The last operation that would be restored.
     index: u64,
     /// `None` for an erasure, which computes it again.
     running_hash: Option<String>,
     received: Option<String>,
-    /// Its own time.
+    /// Its log time.
     time: Option<String>,
     /// The operation in `--at`, if that is inside a submission.
     rounded_from: Option<u64>,
@@ -47,8 +47,8 @@ struct PlanView {
     after_end: bool,
     /// Length of the objects that would be read.
     bytes: u64,
-    consumers: Vec<ConsumerView>,
-    undelivered: Option<Undelivered>,
+    consumers: Vec<RestoredConsumerView>,
+    undelivered: Option<UndeliveredOperations>,
     /// The number of operations that would be erased.
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
@@ -60,8 +60,8 @@ struct PlanView {
 
 /// The fields that the result of a restore has besides those of a backup.
 #[derive(Serialize)]
-struct ResultView {
-    undelivered: Option<Undelivered>,
+struct ArchiveRestoreView {
+    undelivered: Option<UndeliveredOperations>,
     erased: Option<u64>,
     /// The operations of the erasures in `--ignore-erasure`.
     undone: Option<UndoneErasureCounts>,
@@ -71,19 +71,19 @@ struct ResultView {
 
 /// A consumer of the new cluster.
 #[derive(Serialize)]
-struct ConsumerView {
+struct RestoredConsumerView {
     name: String,
     position: u64,
     /// It gets no earlier operation.
     first_needed: u64,
 }
 
-fn consumers(restore: &ArchiveRestore<'_>) -> Vec<ConsumerView> {
+fn consumers(restore: &ArchiveRestore<'_>) -> Vec<RestoredConsumerView> {
     let views = restore
         .consumers
         .iter()
         .flatten()
-        .map(|(name, consumer)| ConsumerView {
+        .map(|(name, consumer)| RestoredConsumerView {
             name: name.to_string(),
             position: consumer.position.0,
             first_needed: consumer.first_needed().0,
@@ -92,11 +92,11 @@ fn consumers(restore: &ArchiveRestore<'_>) -> Vec<ConsumerView> {
 }
 
 pub(super) async fn run(
-    common: &Common,
+    common: &CommandContext,
     store: &ArchiveStore,
-    arguments: &RestoreArgs,
-) -> Result<(), Failure> {
-    let directory = NewDirectory {
+    arguments: &ArchiveRestoreArgs,
+) -> Result<(), CliError> {
+    let directory = RestoreDestination {
         path: &arguments.data_dir,
         node: arguments.id,
         peer_address: arguments.peer_address.as_ref(),
@@ -138,15 +138,15 @@ pub(super) async fn run(
         print_warning(warning);
     }
     let plan = plan(arguments, store, &restore, &node);
-    let mut output = Output::stdout();
+    let mut output = BufferedStdout::stdout();
     if arguments.dry_run {
-        let view = PlanView {
+        let view = RestorePlanView {
             archived_cluster_id: text::id(cluster),
             index: restore.target.index,
             running_hash: (erased.is_none() && !erasures::changes_hashes(&restore, replicator.is_some()))
                 .then(|| format!("{:016x}", restore.target.running_hash)),
             received: restore.received.map(utc),
-            time: own_time(&restore),
+            time: log_time(&restore),
             rounded_from: restore.rounded_from,
             after_end: restore.is_after_end,
             bytes: restore.bytes(),
@@ -162,12 +162,12 @@ pub(super) async fn run(
         };
         return output.result(common.output, &view, table, || view.index.to_string());
     }
-    if common.output == Format::Table {
+    if common.output == OutputFormat::Table {
         output.line(&plan)?;
         output.flush()?;
     }
     if !arguments.yes {
-        directory.ask(common.output, "what will be done", |why| {
+        directory.prompt(common.output, "what will be done", |why| {
             directory.not_created(&why)
         })?;
     }
@@ -175,7 +175,7 @@ pub(super) async fn run(
     let written = write(directory.path, replicator, &restore, node).await;
     let restored = written.map_err(|failure| incomplete(failure, &directory, replicator))?;
     if arguments.first_start {
-        let report = first_start::Report {
+        let report = first_start::PodRestoreReport {
             index: restore.target.index,
             delivery: delivery::summary(&restore),
             erased,
@@ -183,14 +183,14 @@ pub(super) async fn run(
         first_start::report_restored(&arguments.data_dir, &report);
     }
     rewind::note_target(restored.cluster, target).await;
-    let view = RestoredView {
+    let view = RestoredDirectoryView {
         data_dir: arguments.data_dir.display().to_string(),
         node: arguments.id,
         member_id: restored.member.to_string(),
         cluster_id: restored.cluster.to_string(),
         index: restore.target.index,
         running_hash: format!("{:016x}", restored.running_hash),
-        more: ResultView {
+        more: ArchiveRestoreView {
             undelivered: delivery::undelivered(&restore),
             erased,
             undone: restore.undone,
@@ -208,23 +208,26 @@ pub(super) async fn run(
 }
 
 /// The directory of the replicator, if that gets the history.
-fn replicator_directory<'a>(arguments: &'a RestoreArgs, restore: &ArchiveRestore<'_>) -> Option<&'a Path> {
+fn replicator_directory<'a>(
+    arguments: &'a ArchiveRestoreArgs,
+    restore: &ArchiveRestore<'_>,
+) -> Option<&'a Path> {
     let given = arguments.replicator_data_dir.as_deref();
     given.filter(|_| restore.can_move_history())
 }
 
-fn check_replicator_directory(path: &Path, of_node: &NewDirectory<'_>) -> Result<(), Failure> {
+fn check_replicator_directory(path: &Path, of_node: &RestoreDestination<'_>) -> Result<(), CliError> {
     if path::absolute(path).ok() == path::absolute(of_node.path).ok() {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "--data-dir and --replicator-data-dir are both {}: give two directories",
             path.display()
         )));
     }
-    NewDirectory { path, ..*of_node }.check_empty()
+    RestoreDestination { path, ..*of_node }.check_empty()
 }
 
 /// A failure after the first write.
-fn incomplete(failure: Failure, of_node: &NewDirectory<'_>, replicator: Option<&Path>) -> Failure {
+fn incomplete(failure: CliError, of_node: &RestoreDestination<'_>, replicator: Option<&Path>) -> CliError {
     let Some(replicator) = replicator else {
         return of_node.incomplete(failure);
     };
@@ -240,16 +243,16 @@ async fn write(
     replicator: Option<&Path>,
     restore: &ArchiveRestore<'_>,
     node: Member,
-) -> Result<RestoredNodeIdentity, Failure> {
+) -> Result<RestoredNodeIdentity, CliError> {
     let open = |path| {
         FileDisk::open(path)
             .map(FileDisk::allocating)
-            .map_err(Failure::failed)
+            .map_err(CliError::failed)
     };
     let mut disk = open(directory)?;
     let mut replicator = replicator.map(open).transpose()?;
-    let bar = transfer_bar("restoring", restore.bytes());
-    let mut seen = |bytes| bar.inc(bytes);
+    let exclusion = transfer_bar("restoring", restore.bytes());
+    let mut seen = |bytes| exclusion.inc(bytes);
     let random = &mut rand::rng();
     let restored = match &mut replicator {
         Some(replicator) => {
@@ -259,11 +262,11 @@ async fn write(
         }
         None => restore.write(&mut disk, node, random, &mut seen).await,
     };
-    bar.finish_and_clear();
+    exclusion.finish_and_clear();
     Ok(restored?)
 }
 
-fn own_time(restore: &ArchiveRestore<'_>) -> Option<String> {
+fn log_time(restore: &ArchiveRestore<'_>) -> Option<String> {
     attributes::time(restore.time?.0)
 }
 
@@ -295,7 +298,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
     let behind = consumers(restore)
         .into_iter()
         .filter(|consumer| consumer.first_needed <= after);
-    let behind = behind.map(|ConsumerView { name, first_needed, .. }| {
+    let behind = behind.map(|RestoredConsumerView { name, first_needed, .. }| {
         format!(
             "consumer {name} needs the operations from {first_needed} on, and only those after {after} can be restored: it will wait with \
              OUT_OF_RANGE until you drop operations or reset it: see 'raftctl consumer show {name}'"
@@ -308,7 +311,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
             .iter()
             .any(|name| **name == consumer.name)
     });
-    let rewound = rewound.map(|ConsumerView { name, first_needed, .. }| {
+    let rewound = rewound.map(|RestoredConsumerView { name, first_needed, .. }| {
         format!(
             "the archive does not show how far consumer {name} had got at the target, so it gets all operations from {first_needed} on: \
              if you know a later start, run 'raftctl consumer reset {name} --start INDEX' before its workers start"
@@ -340,7 +343,7 @@ fn warnings(restore: &ArchiveRestore<'_>) -> Vec<String> {
 }
 
 /// A line about the directory that gets the history, if there is a choice or the user has made one.
-fn history_plan(arguments: &RestoreArgs, restore: &ArchiveRestore<'_>) -> String {
+fn history_plan(arguments: &ArchiveRestoreArgs, restore: &ArchiveRestore<'_>) -> String {
     match &arguments.replicator_data_dir {
         Some(path) if restore.can_move_history() => format!(
             "{} becomes the data directory of the node's replicator, and gets the history, compressed.\n",
@@ -361,14 +364,14 @@ fn history_plan(arguments: &RestoreArgs, restore: &ArchiveRestore<'_>) -> String
 
 /// Describes the target, the loss, and the steps to confirm.
 fn plan(
-    arguments: &RestoreArgs,
+    arguments: &ArchiveRestoreArgs,
     store: &ArchiveStore,
     restore: &ArchiveRestore<'_>,
     node: &Member,
 ) -> String {
     let index = restore.target.index;
     let cluster = text::id(restore.cluster);
-    let received = match (own_time(restore), restore.received) {
+    let received = match (log_time(restore), restore.received) {
         (Some(time), _) => format!(", the last with the time {time}"),
         (None, Some(time)) => format!(", received at {}", utc(time)),
         (None, None) => String::new(),
@@ -387,7 +390,7 @@ fn plan(
     };
     let consumers = consumers(restore);
     let is_behind = consumers.iter().any(|consumer| consumer.first_needed <= index);
-    let consumers = consumers.iter().map(|ConsumerView { name, first_needed, .. }| {
+    let consumers = consumers.iter().map(|RestoredConsumerView { name, first_needed, .. }| {
         format!("Consumer {name} continues from operation {first_needed} on, and may get operations again that it has done.\n")
     });
     let consumers: String = consumers.collect();

@@ -1,7 +1,7 @@
-//! Keeps a restore from silently going back behind a cluster that has continued the archived one.
+//! Keeps a restore from silently losing the operations of a cluster that has continued the archived one.
 //!
 //! A person gets a warning with the plan. On Kubernetes nobody reads the plan, and an old manifest may be applied again at any time, so the
-//! restore is refused.
+//! restore is rejected.
 
 use std::{env, ffi::OsString};
 
@@ -15,7 +15,7 @@ use raftlog_raft::ids::ClusterId;
 use serde_json::json;
 
 use super::{first_start, print_warning};
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// The URL of `spec.archive`. The operator leaves it out once a user has confirmed the restore.
 const OWN_ARCHIVE: &str = "RAFTCTL_OWN_ARCHIVE";
@@ -44,7 +44,7 @@ pub(super) async fn check(
     origin: &ArchiveStore,
     restore: &ArchiveRestore<'_>,
     target: RestoreTarget,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let why = match unconfirmed_loss(origin, restore, target).await {
         Ok(None) => return Ok(()),
         Ok(Some(newer)) => {
@@ -56,7 +56,7 @@ pub(super) async fn check(
             format!("cannot look for newer operations in spec.archive: {error}")
         }
     };
-    Err(Failure::failed(why).with_note("condition Restored of the RaftCluster says how to go on"))
+    Err(CliError::failed(why).with_note("condition Restored of the RaftCluster says how to go on"))
 }
 
 /// An explicit target confirms the loss, but only for its first restore.

@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use super::{ArchiveArgs, milliseconds, source};
 use crate::{
-    common::Common,
-    failure::Failure,
-    output::{Format, Output, Records, progress_bar},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, RecordPrinter, progress_bar},
     text::{self, count},
 };
 
@@ -22,7 +22,7 @@ const REUSED_BLOCK_BYTES: usize = 2 * raftlog_archive::object::SEGMENT_BYTES;
 
 /// An event for scripts.
 #[derive(Serialize)]
-struct EventView {
+struct ArchiverEventView {
     event: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
@@ -35,48 +35,48 @@ struct EventView {
 }
 
 pub(super) async fn run(
-    common: &Common,
+    common: &CommandContext,
     store: &ArchiveStore,
     arguments: &ArchiveArgs,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     announce(common, arguments)?;
     archive(common, store, arguments, &mut signals()?, &mut |_| {}).await
 }
 
 /// Says how `--keep` was read, before anything is deleted. The formats for scripts have it in the event `begun`.
-pub(super) fn announce(common: &Common, arguments: &ArchiveArgs) -> Result<(), Failure> {
+pub(super) fn announce(common: &CommandContext, arguments: &ArchiveArgs) -> Result<(), CliError> {
     let Some(keep) = &arguments.keep else {
         return Ok(());
     };
     if let Some(warning) = keep.warning(arguments.snapshot_every) {
         eprintln!("raftctl: {warning}");
     }
-    let mut output = Output::stdout();
-    if common.output == Format::Table {
+    let mut output = BufferedStdout::stdout();
+    if common.output == OutputFormat::Table {
         output.line(&keep.notice())?;
     }
     output.flush()
 }
 
-pub(super) fn signals() -> Result<Signals, Failure> {
+pub(super) fn signals() -> Result<Signals, CliError> {
     Signals::listen()
-        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))
 }
 
-/// Archives until a signal arrives, or an error that lasts. `note` gets every event.
+/// Archives until a signal arrives or a permanent error occurs. `note` gets every event.
 pub(super) async fn archive(
-    common: &Common,
+    common: &CommandContext,
     store: &ArchiveStore,
     arguments: &ArchiveArgs,
     signals: &mut Signals,
     note: &mut dyn FnMut(&ArchiverEvent),
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     raftlog_process::heap::reuse_blocks(REUSED_BLOCK_BYTES);
     let source = source::open(common, arguments.snapshot_timeout).await?;
-    let bar = if arguments.once
+    let exclusion = if arguments.once
         && let Ok(committed) = source.committed().await
     {
-        progress_bar("archiving {bar:40} {pos} of {len} operations", committed)
+        progress_bar("archiving {exclusion:40} {pos} of {len} operations", committed)
     } else {
         ProgressBar::hidden()
     };
@@ -95,37 +95,37 @@ pub(super) async fn archive(
     let stop = async {
         signals.next().await;
     };
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
     let mut printed = Ok(());
     let mut report = |event| {
         note(&event);
         if printed.is_ok()
             && let Some(view) = describe(store, archiver.settings, event)
         {
-            bar.set_position(view.index.unwrap_or(0).max(bar.position()));
-            printed = bar.suspend(|| print(common.output, &mut output, &mut records, &view));
+            exclusion.set_position(view.index.unwrap_or(0).max(exclusion.position()));
+            printed = exclusion.suspend(|| print(common.output, &mut output, &mut records, &view));
         }
     };
     let ended = Box::pin(archiver.run(stop, &mut report)).await;
-    bar.finish_and_clear();
+    exclusion.finish_and_clear();
     ended?;
     printed
 }
 
 fn print(
-    format: Format,
-    output: &mut Output,
-    records: &mut Records,
-    view: &EventView,
-) -> Result<(), Failure> {
+    format: OutputFormat,
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+    view: &ArchiverEventView,
+) -> Result<(), CliError> {
     match format {
-        Format::Table => {
+        OutputFormat::Table => {
             let prefix = LogDestination::of(std::io::stdout()).prefix(view.priority);
             output.line(&format!("{prefix}{}", view.message))?;
         }
-        Format::Raw => output.line(&view.index.unwrap_or(0).to_string())?,
-        Format::Json | Format::Yaml => records.record(output, view, &[], b"")?,
+        OutputFormat::Raw => output.line(&view.index.unwrap_or(0).to_string())?,
+        OutputFormat::Json | OutputFormat::Yaml => records.record(output, view, &[], b"")?,
     }
     output.flush()
 }
@@ -147,7 +147,11 @@ fn priority(event: &ArchiverEvent) -> JournalPriority {
 }
 
 /// `None` for events that only the status shows.
-fn describe(store: &ArchiveStore, settings: ArchiverConfig, event: ArchiverEvent) -> Option<EventView> {
+fn describe(
+    store: &ArchiveStore,
+    settings: ArchiverConfig,
+    event: ArchiverEvent,
+) -> Option<ArchiverEventView> {
     let keep = settings
         .keep
         .filter(|_| matches!(event, ArchiverEvent::Begun(..)));
@@ -251,7 +255,7 @@ fn describe(store: &ArchiveStore, settings: ArchiverConfig, event: ArchiverEvent
         ),
         ArchiverEvent::Failing(error) => ("failing", None, format!("trying again: {error}")),
     };
-    Some(EventView {
+    Some(ArchiverEventView {
         event,
         index,
         message,

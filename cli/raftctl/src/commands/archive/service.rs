@@ -9,10 +9,10 @@ use tokio::time::sleep;
 
 use super::{
     ArchiveArgs,
-    monitor::Monitor,
+    monitor::ArchiverMonitor,
     run::{announce, archive, signals},
 };
-use crate::{common::Common, failure::Failure};
+use crate::{common::CommandContext, failure::CliError};
 
 /// Maximum number of open connections for health, status and metrics.
 const CONNECTIONS_MAX: usize = 64;
@@ -21,16 +21,16 @@ const PAUSE: Duration = Duration::from_secs(10);
 
 /// Archives until the process is stopped.
 pub(super) async fn run(
-    common: &Common,
-    open: impl Fn() -> Result<ArchiveStore, Failure>,
+    common: &CommandContext,
+    open: impl Fn() -> Result<ArchiveStore, CliError>,
     arguments: &ArchiveArgs,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut opened = open();
     let Some(address) = arguments.http_listen else {
-        return Err(Failure::usage("--http-listen is missing"));
+        return Err(CliError::usage("--http-listen is missing"));
     };
-    let listener = http::bind("--http-listen", address).map_err(Failure::failed)?;
-    let monitor = Arc::new(Monitor::new());
+    let listener = http::bind("--http-listen", address).map_err(CliError::failed)?;
+    let monitor = Arc::new(ArchiverMonitor::new());
     let probe = Arc::clone(&monitor);
     tokio::spawn(http::serve(
         Connections::new(CONNECTIONS_MAX).bound("http", listener),
@@ -41,15 +41,15 @@ pub(super) async fn run(
     loop {
         let ended = match opened {
             Ok(store) => {
-                let mut note = |event: &ArchiverEvent| monitor.note(event);
+                let mut note = |event: &ArchiverEvent| monitor.record(event);
                 archive(common, &store, arguments, &mut signals, &mut note).await
             }
             Err(failure) => Err(failure),
         };
         match ended {
-            Err(Failure::Exit { code, message }) => {
+            Err(CliError::Exit { code, message }) => {
                 monitor.failed(message.clone());
-                Failure::Exit { code, message }.report();
+                CliError::Exit { code, message }.report();
             }
             ended => return ended,
         }

@@ -7,7 +7,7 @@ use raftlog_archive::{
 };
 use raftlog_client::Options;
 
-use crate::{common::Common, failure::Failure, replicators};
+use crate::{common::CommandContext, failure::CliError, replicators};
 
 /// Time limit for finding the replicators at the start.
 const FIND_TIMEOUT: Duration = Duration::from_secs(15);
@@ -15,17 +15,20 @@ const FIND_TIMEOUT: Duration = Duration::from_secs(15);
 const FIND_AGAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Finds the cluster. `snapshot_timeout` is the time limit for a node to take a snapshot.
-pub(super) async fn open(common: &Common, snapshot_timeout: Duration) -> Result<ClusterSource, Failure> {
+pub(super) async fn open(
+    common: &CommandContext,
+    snapshot_timeout: Duration,
+) -> Result<ClusterSource, CliError> {
     let replicators = find(common, FIND_TIMEOUT).await?;
-    let client = common.client_within(snapshot_timeout)?;
+    let client = common.client_with_timeout(snapshot_timeout)?;
     Ok(ClusterSource::new(
         client,
         replicators,
-        Arc::new(Flags(common.clone())),
+        Arc::new(CliReplicatorFinder(common.clone())),
     ))
 }
 
-async fn find(common: &Common, limit: Duration) -> Result<SourceReplicators, Failure> {
+async fn find(common: &CommandContext, limit: Duration) -> Result<SourceReplicators, CliError> {
     let found = replicators::find(common, limit).await?;
     Ok(SourceReplicators {
         log: common
@@ -40,16 +43,16 @@ async fn find(common: &Common, limit: Duration) -> Result<SourceReplicators, Fai
 
 /// Finds the replicators in the flags, or those that the nodes in the flags name.
 #[derive(Debug)]
-struct Flags(Common);
+struct CliReplicatorFinder(CommandContext);
 
-impl ReplicatorFinder for Flags {
+impl ReplicatorFinder for CliReplicatorFinder {
     fn find(&self) -> ArchiveFuture<'_, SourceReplicators> {
         Box::pin(async {
             find(&self.0, FIND_AGAIN_TIMEOUT)
                 .await
                 .map_err(|failure| match failure {
-                    Failure::Exit { message, .. } => ArchiveError::temporary(message),
-                    Failure::OutputClosed => unreachable!("the search for replicators prints nothing"),
+                    CliError::Exit { message, .. } => ArchiveError::temporary(message),
+                    CliError::OutputClosed => unreachable!("the search for replicators prints nothing"),
                 })
         })
     }

@@ -3,35 +3,35 @@
 use raftlog_archive::{ArchiveStore, names, verify};
 
 use crate::{
-    common::Common,
-    failure::Failure,
-    output::{Format, Output, Records, transfer_bar},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, RecordPrinter, transfer_bar},
     text::count,
 };
 
-pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    let mut records = Records::new(common.output);
+pub(super) async fn run(common: &CommandContext, store: &ArchiveStore) -> Result<(), CliError> {
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(common.output);
     let mut problems = Vec::new();
     let mut unavailable = 0;
     let mut unrestorable = None;
     let clusters = store.clusters().await?;
     if clusters.is_empty() && store.read(names::CREATE_ONLY_CHECK).await?.is_none() {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "{} contains no archive: check the URL",
             store.url()
         )));
     }
-    if clusters.is_empty() && common.output == Format::Table {
+    if clusters.is_empty() && common.output == OutputFormat::Table {
         output.line(&format!("{} contains no operations yet", store.url()))?;
     }
     for cluster in clusters {
         let bytes = store.contents(cluster).await?.bytes;
-        let bar = transfer_bar("checking", bytes);
-        let verified = verify::verify(store, cluster, &mut |bytes| bar.inc(bytes)).await;
-        bar.finish_and_clear();
+        let exclusion = transfer_bar("checking", bytes);
+        let verified = verify::verify(store, cluster, &mut |bytes| exclusion.inc(bytes)).await;
+        exclusion.finish_and_clear();
         let verified = verified?;
-        if common.output == Format::Table {
+        if common.output == OutputFormat::Table {
             let operations = verified.operations;
             let snapshots = verified.snapshots;
             output.line(&format!(
@@ -63,17 +63,17 @@ pub(super) async fn run(common: &Common, store: &ArchiveStore) -> Result<(), Fai
     output.flush()?;
     match (problems.first(), unrestorable) {
         (None, None) => Ok(()),
-        (None, Some(cluster)) => Err(Failure::failed(format!(
+        (None, Some(cluster)) => Err(CliError::failed(format!(
             "cluster {cluster} in {} cannot be restored: no object is corrupt, but there is no snapshot; if the archive is new, wait for \
              its first snapshot, and otherwise run 'raftctl archive --to URL --once'",
             store.url()
         ))),
-        (Some(first), _) if unavailable == problems.len() as u64 => Err(Failure::failed(format!(
+        (Some(first), _) if unavailable == problems.len() as u64 => Err(CliError::failed(format!(
             "{} of {} cannot be checked, and all others are intact: {first}",
             count(unavailable, "object"),
             store.url()
         ))),
-        (Some(first), _) => Err(Failure::failed(format!(
+        (Some(first), _) => Err(CliError::failed(format!(
             "{} has {}: {first}; restore the object from a copy of the archive",
             store.url(),
             count(problems.len() as u64, "problem")

@@ -18,7 +18,7 @@ use raftlog_load::{
 use raftlog_proto::OPERATION_BYTES_MAX;
 use serde::Serialize;
 
-use crate::{common::Common, failure::Failure, flags::duration, output::Output, text};
+use crate::{common::CommandContext, failure::CliError, flags::duration, output::BufferedStdout, text};
 
 /// Size of the cluster that the floor is calculated for.
 const MEMBERS: usize = 5;
@@ -63,7 +63,7 @@ fn operation_size(text: &str) -> anyhow::Result<usize> {
 }
 
 #[derive(Debug, Serialize, PartialEq)]
-struct Report {
+struct BenchReport {
     clients: u16,
     size: usize,
     stream: bool,
@@ -79,30 +79,30 @@ struct Report {
 }
 
 /// Measures the floor, then the cluster, and prints both.
-pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Failure> {
-    let bar = progress_bar(arguments.warm_up + arguments.duration);
-    bar.set_message("measuring the floor");
+pub(crate) async fn run(common: &CommandContext, arguments: &BenchArgs) -> Result<(), CliError> {
+    let exclusion = progress_bar(arguments.warm_up + arguments.duration);
+    exclusion.set_message("measuring the floor");
     let floor = measure_floor(arguments).await?;
-    bar.set_message(format!(
+    exclusion.set_message(format!(
         "{} of {} bytes",
         text::count(arguments.clients.into(), "client"),
         arguments.size
     ));
     let outcome = measure(common, arguments, |elapsed| {
-        bar.set_position(milliseconds(elapsed));
+        exclusion.set_position(milliseconds(elapsed));
     })
     .await?;
-    bar.finish_and_clear();
+    exclusion.finish_and_clear();
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         eprintln!("raftctl: {notice}");
     }
     if outcome.acknowledged == 0 && outcome.first_error.is_none() {
-        return Err(Failure::failed(
+        return Err(CliError::failed(
             "no operation was answered within --duration, so there is no latency; measure for longer",
         ));
     }
     let report = report(arguments, &outcome, floor);
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &report,
         || render(&report),
@@ -110,30 +110,30 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
     )?;
     match outcome.first_error {
         None => Ok(()),
-        Some(error) => Err(Failure::failed(format!(
+        Some(error) => Err(CliError::failed(format!(
             "{} failed, the first with: {error}",
             text::count(outcome.errors, "operation")
         ))),
     }
 }
 
-async fn measure_floor(arguments: &BenchArgs) -> Result<CommitLatencyFloor, Failure> {
+async fn measure_floor(arguments: &BenchArgs) -> Result<CommitLatencyFloor, CliError> {
     let directory = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
     let measured = floor::measure(arguments.size, MEMBERS, &directory).await;
     measured.map_err(|error| match error {
-        floor::LatencyFloorError::Echo(_) => Failure::failed(error.to_string()),
+        floor::LatencyFloorError::Echo(_) => CliError::failed(error.to_string()),
         floor::LatencyFloorError::Fsync(_) => {
-            Failure::failed(format!("{error}; choose a directory with --data-dir"))
+            CliError::failed(format!("{error}; choose a directory with --data-dir"))
         }
     })
 }
 
 /// Runs the load. All sessions are open before the measurement starts.
 async fn measure(
-    common: &Common,
+    common: &CommandContext,
     arguments: &BenchArgs,
     tick: impl FnMut(Duration),
-) -> Result<LoadOutcome, Failure> {
+) -> Result<LoadOutcome, CliError> {
     let operation = Bytes::from(vec![b'x'; arguments.size]);
     if arguments.shared {
         let client = common.client(Options::default())?;
@@ -161,11 +161,11 @@ async fn measure(
     Ok(closed::run(&connections, connections.len(), &operation, span, tick).await)
 }
 
-fn report(arguments: &BenchArgs, outcome: &LoadOutcome, floor: CommitLatencyFloor) -> Report {
+fn report(arguments: &BenchArgs, outcome: &LoadOutcome, floor: CommitLatencyFloor) -> BenchReport {
     let operations = outcome.acknowledged;
     let seconds = arguments.duration.as_secs_f64();
     let latency = outcome.latencies.summary();
-    Report {
+    BenchReport {
         clients: arguments.clients,
         size: arguments.size,
         stream: arguments.stream,
@@ -188,8 +188,8 @@ fn rate(operations: u64, seconds: f64) -> f64 {
     (operations as f64 / seconds * 10.0).round() / 10.0
 }
 
-fn render(report: &Report) -> String {
-    let Report {
+fn render(report: &BenchReport) -> String {
+    let BenchReport {
         latency_microseconds: latency,
         floor_microseconds: floor,
         ..
@@ -231,10 +231,10 @@ fn render(report: &Report) -> String {
 
 /// Shown on stderr if that is a terminal.
 fn progress_bar(whole: Duration) -> ProgressBar {
-    let bar = ProgressBar::new(milliseconds(whole));
-    match ProgressStyle::with_template("{bar:40} {msg}, {elapsed}") {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
+    let exclusion = ProgressBar::new(milliseconds(whole));
+    match ProgressStyle::with_template("{exclusion:40} {msg}, {elapsed}") {
+        Ok(style) => exclusion.with_style(style),
+        Err(_) => exclusion,
     }
 }
 

@@ -3,10 +3,10 @@
 use raftlog_client::{Options, Session};
 use tokio::task::JoinSet;
 
-use crate::{common::Common, failure::Failure};
+use crate::{common::CommandContext, failure::CliError};
 
 /// Opens a session for each client, over separate connections.
-pub(super) async fn open(common: &Common, clients: u16) -> Result<Vec<Session>, Failure> {
+pub(super) async fn open(common: &CommandContext, clients: u16) -> Result<Vec<Session>, CliError> {
     let mut opening = JoinSet::new();
     for _ in 0..clients {
         let client = common.client(Options::default())?;

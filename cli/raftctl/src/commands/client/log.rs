@@ -9,7 +9,7 @@ use raftlog_client::Committed;
 use raftlog_telemetry::logging::LogFormat;
 use serde_json::Map;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// Printed before each operation.
 pub(super) const SENDS: &str = "Client sends RPC SubmitClientRequest to Node Cluster Leader.";
@@ -28,23 +28,23 @@ pub(super) fn accepted(committed: &Committed, operation: &str) -> String {
 
 /// Prints log lines to stdout, without buffering.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Log {
+pub(super) struct TestClientLogger {
     format: LogFormat,
 }
 
-impl Log {
+impl TestClientLogger {
     pub(super) fn new(format: LogFormat) -> Self {
         Self { format }
     }
 
-    pub(super) fn line(self, message: &str) -> Result<(), Failure> {
+    pub(super) fn line(self, message: &str) -> Result<(), CliError> {
         let line = self
             .format
             .render(SystemTime::now(), tracing::Level::INFO, message, &Map::new());
         let mut stdout = io::stdout().lock();
         writeln!(stdout, "{line}")
             .and_then(|()| stdout.flush())
-            .map_err(|error| Failure::output(&error))
+            .map_err(|error| CliError::output(&error))
     }
 }
 

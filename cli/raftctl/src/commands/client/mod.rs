@@ -19,15 +19,15 @@ use raftlog_telemetry::logging::LogFormat;
 use tokio::time::MissedTickBehavior;
 
 use self::{
-    log::Log,
-    resume::{Next, Search},
+    log::TestClientLogger,
+    resume::{LastSequenceSearch, SequenceSearchStep},
 };
-use crate::{cluster_status, common::Common, failure::Failure, flags::duration, traced};
+use crate::{cluster_status, common::CommandContext, failure::CliError, flags::duration, traced};
 
 /// Interval between attempts to find a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time limit for the answer of a node during such an attempt.
+/// Time limit for the response of a node during such an attempt.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delay before a failed submission is retried.
@@ -61,9 +61,9 @@ fn client_id(text: &str) -> anyhow::Result<String> {
 }
 
 /// Submits operations until `--count` is reached or a signal arrives.
-pub(crate) async fn run(common: &Common, arguments: &ClientArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &ClientArgs) -> Result<(), CliError> {
     let mut signals = Signals::listen()
-        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let options = Options {
         follow_leader: false,
         ..Options::default()
@@ -76,8 +76,8 @@ pub(crate) async fn run(common: &Common, arguments: &ClientArgs) -> Result<(), F
     }
 }
 
-async fn submit_all(client: &Client, arguments: &ClientArgs) -> Result<(), Failure> {
-    let log = Log::new(arguments.log_format);
+async fn submit_all(client: &Client, arguments: &ClientArgs) -> Result<(), CliError> {
+    let log = TestClientLogger::new(arguments.log_format);
     let mut number = last_number(client, &arguments.client_id).await? + 1;
     let mut ticks = tokio::time::interval(arguments.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,9 +96,9 @@ async fn submit_all(client: &Client, arguments: &ClientArgs) -> Result<(), Failu
     Ok(())
 }
 
-/// Submits an operation until it is committed. `None` if the cluster has already forgotten the answer. Fails if another client uses
+/// Submits an operation until it is committed. `None` if the cluster has already forgotten the response. Fails if another client uses
 /// the same `client_id`.
-async fn submit(client: &Client, client_id: &str, number: u64) -> Result<Option<Committed>, Failure> {
+async fn submit(client: &Client, client_id: &str, number: u64) -> Result<Option<Committed>, CliError> {
     loop {
         let submission = Submission {
             operation: Bytes::from(format!("operation-{number}")),
@@ -113,7 +113,7 @@ async fn submit(client: &Client, client_id: &str, number: u64) -> Result<Option<
             Err(error) if is_reused(&error) => {
                 let note =
                     format!("another client uses the ID {client_id:?} too: choose another --client-id");
-                return Err(Failure::from(error).with_note(&note));
+                return Err(CliError::from(error).with_note(&note));
             }
             Err(error) => {
                 eprintln!("raftctl client: {error}; retrying operation-{number}");
@@ -129,14 +129,14 @@ fn is_reused(error: &Error) -> bool {
 }
 
 /// Finds the highest number that was submitted under this `client_id`.
-async fn last_number(client: &Client, client_id: &str) -> Result<u64, Failure> {
-    let mut search = Search::new(operation_count(client).await);
+async fn last_number(client: &Client, client_id: &str) -> Result<u64, CliError> {
+    let mut search = LastSequenceSearch::new(operation_count(client).await);
     loop {
         match search.next() {
-            Next::Highest(number) => return Ok(number),
-            Next::Probe(sequence) => {
+            SequenceSearchStep::Highest(number) => return Ok(number),
+            SequenceSearchStep::Probe(sequence) => {
                 let remembered = is_remembered(client, client_id, sequence).await?;
-                search.answered(sequence, remembered);
+                search.record_probe(sequence, remembered);
             }
         }
     }
@@ -159,7 +159,7 @@ async fn operation_count(client: &Client) -> u64 {
 }
 
 /// Whether the cluster remembers this sequence. The submission acknowledges its own sequence, so it is never appended.
-async fn is_remembered(client: &Client, client_id: &str, sequence: u64) -> Result<bool, Failure> {
+async fn is_remembered(client: &Client, client_id: &str, sequence: u64) -> Result<bool, CliError> {
     loop {
         let probe = Submission {
             operation: Bytes::from(format!("operation-{sequence}")),

@@ -1,15 +1,14 @@
 //! Finds the highest sequence that a session has submitted, without appending anything. Pure.
 //!
-//! The test client submits `operation-N` with sequence N after the previous operation is committed, and never acknowledges
-//! answers. The cluster therefore remembers its highest 1,024 sequences, without gaps. A probe is a submission that acknowledges
-//! its own sequence: the cluster answers it if it remembers the sequence, otherwise it rejects it as forgotten, and it never
-//! appends it.
+//! The test client submits `operation-N` with sequence N after the previous operation is committed, and never acknowledges responses. The
+//! cluster therefore remembers its highest 1,024 sequences, without gaps. A probe is a submission that acknowledges its own sequence: the
+//! cluster returns the stored response if it remembers the sequence, otherwise it rejects the probe as forgotten, and it never appends it.
 
 use raftlog_client::SEQUENCES_MAX;
 
 /// A search for the highest sequence of a session.
 #[derive(Clone, Debug)]
-pub(super) struct Search {
+pub(super) struct LastSequenceSearch {
     /// Upper bound: the number of operations that the cluster holds.
     upper: u64,
     /// The next sequence to probe while no remembered sequence is known.
@@ -20,14 +19,14 @@ pub(super) struct Search {
 
 /// The next step of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum SequenceSearchStep {
     /// Probe this sequence.
     Probe(u64),
     /// The result; 0 if the session has submitted nothing.
     Highest(u64),
 }
 
-impl Search {
+impl LastSequenceSearch {
     /// Starts a search in a cluster that holds `upper` operations.
     pub(super) fn new(upper: u64) -> Self {
         Self {
@@ -37,17 +36,17 @@ impl Search {
         }
     }
 
-    pub(super) fn next(&self) -> Next {
+    pub(super) fn next(&self) -> SequenceSearchStep {
         match (self.range, self.candidate) {
-            (Some((known, unknown)), _) if unknown - known <= 1 => Next::Highest(known),
-            (Some((known, unknown)), _) => Next::Probe(known + (unknown - known) / 2),
-            (None, Some(candidate)) => Next::Probe(candidate),
-            (None, None) => Next::Highest(0),
+            (Some((known, unknown)), _) if unknown - known <= 1 => SequenceSearchStep::Highest(known),
+            (Some((known, unknown)), _) => SequenceSearchStep::Probe(known + (unknown - known) / 2),
+            (None, Some(candidate)) => SequenceSearchStep::Probe(candidate),
+            (None, None) => SequenceSearchStep::Highest(0),
         }
     }
 
     /// Records the result of the last probe.
-    pub(super) fn answered(&mut self, sequence: u64, remembered: bool) {
+    pub(super) fn record_probe(&mut self, sequence: u64, remembered: bool) {
         self.range = match (self.range, remembered) {
             // The cluster remembers at most this many sequences, including the probed sequence.
             (None, true) => Some((sequence, sequence.saturating_add(SEQUENCES_MAX))),
@@ -80,15 +79,15 @@ mod tests {
 
     /// Searches a session that submitted 1..=highest in a cluster of `upper` operations. Returns the result and the number of probes.
     fn search(highest: u64, upper: u64) -> (u64, u64) {
-        let mut search = Search::new(upper);
+        let mut search = LastSequenceSearch::new(upper);
         let mut probes = 0;
         loop {
             match search.next() {
-                Next::Highest(found) => return (found, probes),
-                Next::Probe(sequence) => {
+                SequenceSearchStep::Highest(found) => return (found, probes),
+                SequenceSearchStep::Probe(sequence) => {
                     probes += 1;
                     let lowest = highest.saturating_sub(SEQUENCES_MAX - 1).max(1);
-                    search.answered(sequence, (lowest..=highest).contains(&sequence));
+                    search.record_probe(sequence, (lowest..=highest).contains(&sequence));
                 }
             }
         }
@@ -134,8 +133,8 @@ mod tests {
 
     #[test]
     fn highest_possible_sequence_does_not_overflow() {
-        let mut search = Search::new(u64::MAX);
-        search.answered(u64::MAX, true);
-        assert_eq!(search.next(), Next::Highest(u64::MAX));
+        let mut search = LastSequenceSearch::new(u64::MAX);
+        search.record_probe(u64::MAX, true);
+        assert_eq!(search.next(), SequenceSearchStep::Highest(u64::MAX));
     }
 }

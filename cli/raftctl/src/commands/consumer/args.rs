@@ -25,7 +25,7 @@ pub(super) enum ConsumerCommand {
     /// Create a consumer, or change its settings
     ///
     /// If the consumer exists, --start is ignored, and settings that are not given stay. So the command can be repeated.
-    Add(Box<AddArgs>),
+    Add(Box<ConsumerAddArgs>),
     /// List the consumers, with their pending operations, their last pull, and what holds them up
     List,
     /// Show the settings and the status of a consumer, and what is wrong with it
@@ -42,7 +42,7 @@ pub(super) enum ConsumerCommand {
         name: String,
         /// Only the queues in this state
         #[arg(long, value_enum, value_name = "STATE")]
-        state: Option<State>,
+        state: Option<QueueStateFilter>,
         /// Only the queues that are not parked, and have failed attempts or an error, or wait for a worker that hangs
         #[arg(long)]
         failing: bool,
@@ -131,7 +131,7 @@ pub(super) enum ConsumerCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct AddArgs {
+pub(super) struct ConsumerAddArgs {
     #[command(flatten)]
     pub(super) declaration: DeclarationFlags,
     /// Wait after the first failed attempt; it doubles with each further one [default: 1s]
@@ -152,7 +152,7 @@ pub(super) struct AddArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum State {
+pub(super) enum QueueStateFilter {
     /// A worker can lease it
     Ready,
     /// A worker has it
@@ -163,18 +163,18 @@ pub(super) enum State {
     Parked,
 }
 
-impl From<State> for QueueState {
-    fn from(state: State) -> Self {
+impl From<QueueStateFilter> for QueueState {
+    fn from(state: QueueStateFilter) -> Self {
         match state {
-            State::Ready => Self::Ready,
-            State::Leased => Self::Leased,
-            State::Waiting => Self::Waiting,
-            State::Parked => Self::Parked,
+            QueueStateFilter::Ready => Self::Ready,
+            QueueStateFilter::Leased => Self::Leased,
+            QueueStateFilter::Waiting => Self::Waiting,
+            QueueStateFilter::Parked => Self::Parked,
         }
     }
 }
 
-impl AddArgs {
+impl ConsumerAddArgs {
     pub(super) fn request(&self) -> DeclareConsumerRequest {
         self.declaration.request(ConsumerSettings {
             backoff_min_milliseconds: self.backoff_min.map(milliseconds),
@@ -206,12 +206,12 @@ mod tests {
     use raftlog_proto::v1::ConsumerFilter;
 
     use super::*;
-    use crate::commands::{Arguments, Command};
+    use crate::commands::{RaftctlArgs, RaftctlCommand};
 
     fn parse(line: &str) -> Option<ConsumerCommand> {
         let words = ["raftctl", "consumer"].into_iter().chain(line.split(' '));
-        match Arguments::try_parse_from(words).ok()?.command {
-            Command::Consumer(arguments) => Some(arguments.command),
+        match RaftctlArgs::try_parse_from(words).ok()?.command {
+            RaftctlCommand::Consumer(arguments) => Some(arguments.command),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! `consumer`: creates, shows and manages consumers. In JSON and YAML, each command prints the answer of the HTTP API.
+//! `consumer`: creates, shows and manages consumers. In JSON and YAML, each command prints the response of the HTTP API.
 
 mod args;
 mod queues;
@@ -12,17 +12,17 @@ use raftlog_proto::v1::{Consumer, ListQueuesRequest, QueueState, RetryQueuesRequ
 use serde::Serialize;
 
 pub(crate) use self::args::ConsumerArgs;
-use self::args::{AddArgs, ConsumerCommand};
+use self::args::{ConsumerAddArgs, ConsumerCommand};
 use crate::{
-    common::Common,
+    common::CommandContext,
     consumers,
-    failure::Failure,
-    output::{Format, Output},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat},
     text::{count, quote},
 };
 
-pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(), Failure> {
-    let client = common.client_within(arguments.timeout)?;
+pub(crate) async fn run(common: &CommandContext, arguments: &ConsumerArgs) -> Result<(), CliError> {
+    let client = common.client_with_timeout(arguments.timeout)?;
     let format = common.output;
     match arguments.command.clone() {
         ConsumerCommand::Add(add) => self::add(&client, format, &add).await,
@@ -118,9 +118,9 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
         }
         ConsumerCommand::Delete { name } => {
             client.delete_consumer(&name).await?;
-            // The answer of the HTTP API has no body.
+            // The response of the HTTP API has no body.
             let json = BTreeMap::from([("deleted", &name)]);
-            Output::stdout().result(
+            BufferedStdout::stdout().result(
                 format,
                 &json,
                 || format!("Consumer {name} was deleted"),
@@ -130,7 +130,7 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
     }
 }
 
-async fn list(client: &Client, format: Format) -> Result<(), Failure> {
+async fn list(client: &Client, format: OutputFormat) -> Result<(), CliError> {
     let all = client.list_consumers().await?;
     let all: Vec<_> = all.into_iter().map(consumers::observed).collect();
     let json: Vec<_> = all.iter().map(|it| ConsumerJson(&it.consumer)).collect();
@@ -144,7 +144,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         &names,
         none,
     )?;
-    if format == Format::Table {
+    if format == OutputFormat::Table {
         // Scripts rely on the columns of the table, and on one row for each consumer.
         for note in all.iter().flat_map(render::notes) {
             // A closed stderr does not matter.
@@ -154,14 +154,14 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn add(client: &Client, format: Format, arguments: &AddArgs) -> Result<(), Failure> {
+async fn add(client: &Client, format: OutputFormat, arguments: &ConsumerAddArgs) -> Result<(), CliError> {
     arguments.declaration.warn_of_wildcards();
     let request = arguments.request();
     let has_start = request.settings.as_ref().is_some_and(|it| it.start.is_some());
-    let answer = client.declare_consumer(request).await;
-    let answer = answer.map_err(|error| arguments.declaration.failure(error))?;
-    let consumer = answer.consumer.unwrap_or_default();
-    let event = match (answer.created, has_start) {
+    let response = client.declare_consumer(request).await;
+    let response = response.map_err(|error| arguments.declaration.failure(error))?;
+    let consumer = response.consumer.unwrap_or_default();
+    let event = match (response.created, has_start) {
         (true, _) => "was created",
         (false, true) => "exists, so --start was ignored, and has the other given settings",
         (false, false) => "has the given settings",
@@ -170,15 +170,15 @@ async fn add(client: &Client, format: Format, arguments: &AddArgs) -> Result<(),
 }
 
 fn print_consumer(
-    format: Format,
+    format: OutputFormat,
     consumer: &Consumer,
     table: impl FnOnce() -> String,
-) -> Result<(), Failure> {
-    Output::stdout().result(format, &ConsumerJson(consumer), table, || consumer.name.clone())
+) -> Result<(), CliError> {
+    BufferedStdout::stdout().result(format, &ConsumerJson(consumer), table, || consumer.name.clone())
 }
 
-fn print_count(format: Format, queues: u32, line: String) -> Result<(), Failure> {
-    Output::stdout().result(
+fn print_count(format: OutputFormat, queues: u32, line: String) -> Result<(), CliError> {
+    BufferedStdout::stdout().result(
         format,
         &BTreeMap::from([("queues", queues)]),
         || line,
@@ -188,19 +188,19 @@ fn print_count(format: Format, queues: u32, line: String) -> Result<(), Failure>
 
 /// `json` is the name of the field and its items. An empty list is no line at all as text, and `none` on stderr for a reader.
 fn print_list(
-    format: Format,
+    format: OutputFormat,
     json: (&str, &impl Serialize),
     table: impl FnOnce() -> String,
     raw: &[String],
     none: &str,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     match format {
-        Format::Table if raw.is_empty() => {
+        OutputFormat::Table if raw.is_empty() => {
             // A closed stderr does not matter.
             let _ = writeln!(std::io::stderr(), "{none}");
             Ok(())
         }
-        Format::Raw if raw.is_empty() => Ok(()),
-        _ => Output::stdout().result(format, &BTreeMap::from([json]), table, || raw.join("\n")),
+        OutputFormat::Raw if raw.is_empty() => Ok(()),
+        _ => BufferedStdout::stdout().result(format, &BTreeMap::from([json]), table, || raw.join("\n")),
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use raftlog_client::{Client, Error};
 use raftlog_proto::v1::{ListQueuesRequest, Queue, QueueState};
 
-use crate::{failure::Failure, text::count};
+use crate::{failure::CliError, text::count};
 
-/// The most that a consumer has, so that only long subjects and errors make another page.
+/// The maximum number of queues of a consumer, so that only long subjects and errors need a second page.
 const PAGE_QUEUES: u32 = 10_000;
 
-/// All pages. A queue that has made progress between two of them is in both, and the later counts.
+/// Reads all pages. A queue that has made progress between two pages is in both, and the later entry counts.
 pub(super) async fn list(client: &Client, mut request: ListQueuesRequest) -> Result<Vec<Queue>, Error> {
     request.limit = PAGE_QUEUES;
     let mut by_subject = BTreeMap::new();
@@ -42,9 +42,9 @@ fn is_failing(queue: &Queue) -> bool {
 }
 
 /// Fails if the leader would ignore `--force`.
-pub(super) async fn check_force(client: &Client, name: &str) -> Result<(), Failure> {
+pub(super) async fn check_force(client: &Client, name: &str) -> Result<(), CliError> {
     if client.get_consumer(name).await?.causes.is_none() {
-        return Err(Failure::refused(format!(
+        return Err(CliError::rejected(format!(
             "cannot end a lease of consumer {name}: the leader's version has no --force; upgrade all members, or stop the worker"
         )));
     }
@@ -56,7 +56,7 @@ pub(super) async fn drop_failed(
     client: &Client,
     name: &str,
     indexes: Vec<u64>,
-) -> Result<(u32, String), Failure> {
+) -> Result<(u32, String), CliError> {
     let given = indexes.len();
     // After the drop, the queue has another index.
     let leased = first_leased(client, name, &indexes).await;
@@ -76,7 +76,7 @@ pub(super) async fn drop_by_force(
     client: &Client,
     name: &str,
     indexes: Vec<u64>,
-) -> Result<(u32, String), Failure> {
+) -> Result<(u32, String), CliError> {
     let given = indexes.len();
     check_force(client, name).await?;
     let dropped = client.force_drop_operations(name, indexes).await?;

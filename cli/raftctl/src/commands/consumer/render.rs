@@ -178,7 +178,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let labelled = |(name, value): (&str, String)| (format!("{name}:"), value);
     let details = [
         consumers::parked_lines(observed),
-        consumer_causes::obstacles(observed),
+        consumer_causes::blockers(observed),
     ]
     .concat();
     let further = [

@@ -16,8 +16,8 @@ use raftlog_telemetry::http;
 use tokio::{sync::watch, time::sleep};
 
 pub(crate) use self::args::DeliverArgs;
-use self::progress::Progress;
-use crate::{common::Common, failure::Failure, text::count};
+use self::progress::DeliverProgressBar;
+use crate::{common::CommandContext, failure::CliError, text::count};
 
 /// Maximum number of open connections for health, status and metrics.
 const CONNECTIONS_MAX: usize = 64;
@@ -26,21 +26,21 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the worker starts again.
 const PAUSE: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(common: &Common, arguments: &DeliverArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Result<(), CliError> {
     match (
         &arguments.http.http_url,
         CommandLine::new(arguments.command.clone()),
     ) {
         (Some(url), None) => {
-            let http = Http::new(url.clone(), &arguments.http).map_err(Failure::usage)?;
+            let http = Http::new(url.clone(), &arguments.http).map_err(CliError::usage)?;
             let http = http.down_at(arguments.http_down_status.clone());
             serve(common, arguments, &http, async || http.check_files().await).await
         }
-        (None, None) => Err(Failure::usage(
+        (None, None) => Err(CliError::usage(
             "there is nowhere to deliver to: give --http-url URL, or a command after --",
         )),
         (_, Some(command)) => match arguments.first_for_url() {
-            Some(flag) => Err(Failure::usage(format!(
+            Some(flag) => Err(CliError::usage(format!(
                 "{flag} does not apply to a command: remove it and its variable, or the command"
             ))),
             None => serve(common, arguments, &PerOperation::new(command), async || Ok(())).await,
@@ -50,21 +50,21 @@ pub(crate) async fn run(common: &Common, arguments: &DeliverArgs) -> Result<(), 
 
 /// Runs the worker with its log, its progress, its port and the signals.
 async fn serve(
-    common: &Common,
+    common: &CommandContext,
     arguments: &DeliverArgs,
     endpoint: &impl Endpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut signals = Signals::listen()
-        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
-    let progress = Progress::start(common.output)?;
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
+    let progress = DeliverProgressBar::start(common.output)?;
     arguments.declaration.warn_of_wildcards();
     let monitor = Arc::new(PushWorkerMonitor::new(
         &arguments.declaration.name,
         progress.lines(),
     ));
     if let Some(address) = arguments.http_listen {
-        let listener = http::bind("--http-listen", address).map_err(Failure::failed)?;
+        let listener = http::bind("--http-listen", address).map_err(CliError::failed)?;
         let listener = Connections::new(CONNECTIONS_MAX).bound("http", listener);
         let probe = Arc::clone(&monitor);
         tokio::spawn(http::serve(listener, probe));
@@ -78,7 +78,7 @@ async fn serve(
     };
     tokio::select! {
         ended = Box::pin(work(common, arguments, endpoint, check_files, &monitor, &is_stopping)) => ended?,
-        () = insisted => return Err(Failure::failed("stopped at once: the leases of this process have to expire")),
+        () = insisted => return Err(CliError::failed("stopped at once: the leases of this process have to expire")),
         never = progress.show(&monitor) => match never {},
     }
     tracing::info!(
@@ -90,13 +90,13 @@ async fn serve(
 
 /// With `--http-listen`, it reports what keeps it from working, and tries again: a process that has ended could not tell the operator.
 async fn work(
-    common: &Common,
+    common: &CommandContext,
     arguments: &DeliverArgs,
     endpoint: &impl Endpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
     monitor: &Arc<PushWorkerMonitor>,
     is_stopping: &watch::Sender<bool>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let settings = PushWorkerConfig {
         declaration: arguments.request(),
         parallel: arguments.parallel.into(),
@@ -106,9 +106,9 @@ async fn work(
     let stop = async || drop(is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
     let keeps_trying = arguments.http_listen.is_some();
     loop {
-        let checked = check_files().await.map_err(Failure::usage);
-        match checked.and_then(|()| common.client_within(CALL_TIMEOUT)) {
-            Err(Failure::Exit { message, .. }) if keeps_trying => {
+        let checked = check_files().await.map_err(CliError::usage);
+        match checked.and_then(|()| common.client_with_timeout(CALL_TIMEOUT)) {
+            Err(CliError::Exit { message, .. }) if keeps_trying => {
                 monitor.report_problem(DeliverReason::InvalidFile, message);
             }
             Err(failure) => return Err(failure),

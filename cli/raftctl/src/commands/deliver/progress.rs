@@ -15,33 +15,33 @@ use raftlog_telemetry::{
 };
 
 use crate::{
-    failure::Failure,
-    output::{Format, progress_bar},
+    failure::CliError,
+    output::{OutputFormat, progress_bar},
     text::count,
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dropping it removes the line of progress, and waits for the last lines of the log.
-pub(super) struct Progress {
+pub(super) struct DeliverProgressBar {
     bar: ProgressBar,
     logging: Logging,
 }
 
-impl Progress {
-    pub(super) fn start(output: Format) -> Result<Self, Failure> {
+impl DeliverProgressBar {
+    pub(super) fn start(output: OutputFormat) -> Result<Self, CliError> {
         let bar = progress_bar("{wide_msg}", 0);
         let format = match output {
-            Format::Json | Format::Yaml => LogFormat::Json,
-            Format::Table | Format::Raw => LogFormat::Plain,
+            OutputFormat::Json | OutputFormat::Yaml => LogFormat::Json,
+            OutputFormat::Table | OutputFormat::Raw => LogFormat::Plain,
         };
         let lines = if bar.is_hidden() {
             Lines::stdout()
         } else {
-            Lines::to(Above(bar.clone()))
+            Lines::to(ProgressAwareStdout(bar.clone()))
         };
-        let logging = logging::init_with(lines.map_err(Failure::failed)?, format, None);
-        let logging = logging.map_err(Failure::failed)?;
+        let logging = logging::init_with(lines.map_err(CliError::failed)?, format, None);
+        let logging = logging.map_err(CliError::failed)?;
         Ok(Self { bar, logging })
     }
 
@@ -70,16 +70,16 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for DeliverProgressBar {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }
 }
 
 /// Writes to stdout above the line of progress.
-struct Above(ProgressBar);
+struct ProgressAwareStdout(ProgressBar);
 
-impl Write for Above {
+impl Write for ProgressAwareStdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.suspend(|| io::stdout().write(bytes))
     }

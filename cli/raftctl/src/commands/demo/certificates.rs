@@ -5,21 +5,21 @@ use std::{ffi::OsString, path::PathBuf};
 use raftlog_client::Credentials;
 use raftlog_tls::ca::{Ca, Purpose};
 
-use crate::certificates::{CLIENTS, Directory, PEERS, names, shell};
+use crate::certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote};
 
 /// The certificate of the test client, which users may use as well.
 const CLIENT: &str = "client";
 
 /// A directory with a certificate for each node, and for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Certificates(pub(super) PathBuf);
+pub(super) struct DemoCertificates(pub(super) PathBuf);
 
-impl Certificates {
+impl DemoCertificates {
     /// Creates the files that are missing in the directory.
     pub(super) fn prepare(path: PathBuf, nodes: u16) -> anyhow::Result<Self> {
         let certificates = Self(path);
         let directory = certificates.directory();
-        let [peers, clients] = [PEERS, CLIENTS].map(|name| {
+        let [peers, clients] = [PEER_CA, CLIENT_CA].map(|name| {
             if has(directory, name) {
                 directory.open_ca(name)
             } else {
@@ -43,8 +43,8 @@ impl Certificates {
     }
 
     /// The directory, with the permission to replace files. Only files that belong to no complete pair are written.
-    fn directory(&self) -> Directory<'_> {
-        Directory {
+    fn directory(&self) -> CertificateDirectory<'_> {
+        CertificateDirectory {
             path: &self.0,
             replaces: true,
         }
@@ -60,9 +60,9 @@ impl Certificates {
             "--tls-key".into(),
             directory.key(&name).into(),
             "--tls-ca".into(),
-            directory.certificate(PEERS).into(),
+            directory.certificate(PEER_CA).into(),
             "--client-ca".into(),
-            directory.certificate(CLIENTS).into(),
+            directory.certificate(CLIENT_CA).into(),
             "--tls-peers".into(),
             "require".into(),
             "--tls-clients".into(),
@@ -75,7 +75,7 @@ impl Certificates {
         let directory = self.directory();
         vec![
             "--cacert".into(),
-            directory.certificate(PEERS).into(),
+            directory.certificate(PEER_CA).into(),
             "--cert".into(),
             directory.certificate(CLIENT).into(),
             "--key".into(),
@@ -84,22 +84,22 @@ impl Certificates {
     }
 
     /// The credentials of clients in this process.
-    pub(super) fn of_client(&self) -> Credentials {
+    pub(super) fn client_credentials(&self) -> Credentials {
         let directory = self.directory();
         Credentials::default()
-            .with_authorities(directory.certificate(PEERS))
+            .with_authorities(directory.certificate(PEER_CA))
             .with_certificate(directory.certificate(CLIENT), directory.key(CLIENT))
     }
 
     /// The flags of clients, as words of a shell command.
-    pub(super) fn words_of_client(&self) -> String {
+    pub(super) fn client_shell_flags(&self) -> String {
         let flags = self.flags_of_client();
-        let words: Vec<String> = flags.iter().map(|flag| shell(flag.as_ref())).collect();
+        let words: Vec<String> = flags.iter().map(|flag| shell_quote(flag.as_ref())).collect();
         words.join(" ")
     }
 }
 
-fn has(directory: Directory<'_>, name: &str) -> bool {
+fn has(directory: CertificateDirectory<'_>, name: &str) -> bool {
     directory.certificate(name).exists() && directory.key(name).exists()
 }
 
@@ -118,10 +118,10 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let path = data.path().join("tls");
         let read = |name: &str| fs::read_to_string(path.join(name)).unwrap();
-        Certificates::prepare(path.clone(), 1).unwrap();
+        DemoCertificates::prepare(path.clone(), 1).unwrap();
         let before = [read("peer-ca.key"), read("node1.crt")];
         fs::remove_file(path.join("client.crt")).unwrap();
-        Certificates::prepare(path.clone(), 2).unwrap();
+        DemoCertificates::prepare(path.clone(), 2).unwrap();
         assert_eq!(before, [read("peer-ca.key"), read("node1.crt")]);
         for name in ["node1", "node2", "client"] {
             let [certificate, key] = ["crt", "key"].map(|end| path.join(format!("{name}.{end}")));

@@ -14,12 +14,12 @@ use tokio::{
 };
 
 use super::{
-    plan::{self, Process},
-    restart::Cause,
+    plan::{self, DemoProcessSpec},
+    restart::ProcessExitCause,
 };
 use crate::{
-    binary::{Binary, PARENT_VARIABLE},
-    user_process::Group,
+    binary::{LinkedBinary, PARENT_VARIABLE},
+    user_process::ProcessGroupGuard,
 };
 
 /// Maximum length of a line in bytes; longer lines are split.
@@ -30,27 +30,27 @@ const FOREIGN_PREFIXES: [&str; 5] = ["RAFT_", "RAFTCTL_", "REPLICATOR_", "REPLIC
 
 /// The state that the child processes should be in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
-pub(super) enum Request {
+pub(super) enum DesiredChildState {
     Run,
-    /// Stop all processes gracefully whose [`super::plan::Role::stop_order`] is at most this.
+    /// Stop all processes gracefully whose [`super::plan::DemoProcessRole::stop_order`] is at most this.
     Stop(u8),
     Kill,
 }
 
 /// The output of a child process that a line was written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stream {
+pub(super) enum ChildOutputStream {
     Stdout,
     Stderr,
 }
 
 /// An event of a child process. `child` is its slot in the plan.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(super) enum ChildProcessEvent {
     Line {
         child: usize,
         line: String,
-        stream: Stream,
+        stream: ChildOutputStream,
     },
     Ended {
         child: usize,
@@ -59,20 +59,20 @@ pub(super) enum Event {
 }
 
 /// A running process, and for a state machine also the processes that it has started.
-pub(super) struct Running {
+pub(super) struct RunningChildProcess {
     child: Child,
-    group: Option<Group>,
+    group: Option<ProcessGroupGuard>,
 }
 
 /// Starts a state machine, or this binary under the name of another binary. The process has its own process group, so that Ctrl-C in a
 /// terminal reaches only the demo. It is killed when the calling thread ends.
-pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Running> {
+pub(super) fn spawn(binary: &Path, process: &DemoProcessSpec) -> io::Result<RunningChildProcess> {
     let (name, arguments) = match &process.command {
-        plan::Command::Own(own, arguments) => (own.name(), arguments),
-        plan::Command::User(launch) => {
+        plan::DemoProcessCommand::Builtin(own, arguments) => (own.name(), arguments),
+        plan::DemoProcessCommand::User(launch) => {
             let (child, group) = launch.spawn(Stdio::piped(), Stdio::piped())?;
             let group = Some(group);
-            return Ok(Running { child, group });
+            return Ok(RunningChildProcess { child, group });
         }
     };
     let mut command = Command::new(binary);
@@ -91,29 +91,29 @@ pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Running> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let child = command.process_group(0).kill_on_drop(true).spawn()?;
-    Ok(Running { child, group: None })
+    Ok(RunningChildProcess { child, group: None })
 }
 
-/// Reports the lines of a child process and then its exit, and carries out requests.
+/// Reports the lines of a child process and then its exit, and brings it into the desired state.
 pub(super) async fn supervise(
     slot: usize,
     stop_order: u8,
-    Running { mut child, group }: Running,
-    mut requests: watch::Receiver<Request>,
-    events: mpsc::Sender<Event>,
+    RunningChildProcess { mut child, group }: RunningChildProcess,
+    mut requests: watch::Receiver<DesiredChildState>,
+    events: mpsc::Sender<ChildProcessEvent>,
 ) {
     let stdout = child
         .stdout
         .take()
-        .map(|pipe| tokio::spawn(read_lines(slot, pipe, Stream::Stdout, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, ChildOutputStream::Stdout, events.clone())));
     let stderr = child
         .stderr
         .take()
-        .map(|pipe| tokio::spawn(read_lines(slot, pipe, Stream::Stderr, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, ChildOutputStream::Stderr, events.clone())));
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
-            Ok(()) = requests.changed() => carry_out(*requests.borrow_and_update(), stop_order, &mut child, group.as_ref()),
+            Ok(()) = requests.changed() => apply_desired_state(*requests.borrow_and_update(), stop_order, &mut child, group.as_ref()),
         }
     };
     // Processes that it has left behind would hold the pipes open.
@@ -122,16 +122,23 @@ pub(super) async fn supervise(
     for reader in [stdout, stderr].into_iter().flatten() {
         let _ = reader.await;
     }
-    let _ = events.send(Event::Ended { child: slot, status }).await;
+    let _ = events
+        .send(ChildProcessEvent::Ended { child: slot, status })
+        .await;
 }
 
 /// Ignores errors, which mean that the process has already ended.
-fn carry_out(request: Request, stop_order: u8, child: &mut Child, group: Option<&Group>) {
+fn apply_desired_state(
+    request: DesiredChildState,
+    stop_order: u8,
+    child: &mut Child,
+    group: Option<&ProcessGroupGuard>,
+) {
     match request {
-        Request::Run => {}
-        Request::Stop(stopping) if stopping < stop_order => {}
-        Request::Stop(_) if let Some(group) = group => group.signal(Signal::TERM),
-        Request::Stop(_) => {
+        DesiredChildState::Run => {}
+        DesiredChildState::Stop(stopping) if stopping < stop_order => {}
+        DesiredChildState::Stop(_) if let Some(group) = group => group.signal(Signal::TERM),
+        DesiredChildState::Stop(_) => {
             let pid = child
                 .id()
                 .and_then(|id| i32::try_from(id).ok())
@@ -140,16 +147,25 @@ fn carry_out(request: Request, stop_order: u8, child: &mut Child, group: Option<
                 let _ = rustix::process::kill_process(pid, Signal::TERM);
             }
         }
-        Request::Kill => {
+        DesiredChildState::Kill => {
             let _ = child.start_kill();
         }
     }
 }
 
-async fn read_lines(child: usize, pipe: impl AsyncRead + Unpin, stream: Stream, events: mpsc::Sender<Event>) {
+async fn read_lines(
+    child: usize,
+    pipe: impl AsyncRead + Unpin,
+    stream: ChildOutputStream,
+    events: mpsc::Sender<ChildProcessEvent>,
+) {
     let mut reader = BufReader::with_capacity(LINE_BYTES_MAX, pipe);
     while let Ok(Some(line)) = read_line(&mut reader).await {
-        if events.send(Event::Line { child, line, stream }).await.is_err() {
+        if events
+            .send(ChildProcessEvent::Line { child, line, stream })
+            .await
+            .is_err()
+        {
             return;
         }
     }
@@ -196,12 +212,12 @@ pub(super) fn describe_exit(status: &io::Result<ExitStatus>) -> String {
 }
 
 /// Whether a process was killed or stopped, or failed by itself.
-pub(super) fn cause_of_exit(status: &io::Result<ExitStatus>) -> Cause {
+pub(super) fn cause_of_exit(status: &io::Result<ExitStatus>) -> ProcessExitCause {
     use std::os::unix::process::ExitStatusExt as _;
     let kill = Signal::KILL.as_raw();
     match status {
-        Ok(status) if status.success() || status.signal() == Some(kill) => Cause::Killed,
-        _ => Cause::Failed,
+        Ok(status) if status.success() || status.signal() == Some(kill) => ProcessExitCause::Killed,
+        _ => ProcessExitCause::Failed,
     }
 }
 
@@ -211,11 +227,11 @@ pub(super) fn is_success(status: &io::Result<ExitStatus>) -> bool {
 }
 
 /// The binary of a process, for error messages.
-pub(super) fn binary_of(process: &Process) -> String {
+pub(super) fn binary_of(process: &DemoProcessSpec) -> String {
     match &process.command {
-        plan::Command::Own(Binary::Raftctl, _) => "raftctl client".to_owned(),
-        plan::Command::Own(other, _) => other.name().to_owned(),
-        plan::Command::User(launch) => launch.binary(),
+        plan::DemoProcessCommand::Builtin(LinkedBinary::Raftctl, _) => "raftctl client".to_owned(),
+        plan::DemoProcessCommand::Builtin(other, _) => other.name().to_owned(),
+        plan::DemoProcessCommand::User(launch) => launch.binary(),
     }
 }
 

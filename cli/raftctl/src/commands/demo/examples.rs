@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use super::plan;
-use crate::certificates::shell;
+use crate::certificates::shell_quote;
 
 /// Two groups of commands, each after a line that says what they do. `binary` is raftctl, which is not on `PATH` after `cargo run`.
-pub(super) fn commands(options: &plan::Options<'_>, binary: &Path) -> String {
+pub(super) fn commands(options: &plan::DemoConfig<'_>, binary: &Path) -> String {
     let (flags, scheme) = match options.certificates {
         // curl has the same flags for certificates as raftctl.
-        Some(certificates) => (certificates.words_of_client() + " ", "https://"),
+        Some(certificates) => (certificates.client_shell_flags() + " ", "https://"),
         None => (String::new(), ""),
     };
     let api = format!("{scheme}localhost:{}/v1", options.base_port);
     let consumer = format!(
         "{} --endpoints {} {flags}consumer",
-        shell(binary),
+        shell_quote(binary),
         plan::all_nodes(options)
     );
     format!(

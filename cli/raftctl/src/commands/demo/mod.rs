@@ -2,15 +2,15 @@
 
 mod certificates;
 mod child;
-mod children;
+mod colours;
 mod examples;
-mod page;
-mod paint;
 mod plan;
 mod ports;
 mod progress;
 mod ready;
 mod restart;
+mod supervisor;
+mod web_ui;
 
 use std::{
     ffi::OsString,
@@ -31,16 +31,16 @@ use tokio::{
 };
 
 use self::{
-    certificates::Certificates,
-    child::{Event, Stream},
-    children::Children,
-    paint::Kind,
-    plan::{Process, Role},
-    progress::Progress,
-    restart::Cause,
+    certificates::DemoCertificates,
+    child::{ChildOutputStream, ChildProcessEvent},
+    colours::DemoLineKind,
+    plan::{DemoProcessRole, DemoProcessSpec},
+    progress::DemoProgress,
+    restart::ProcessExitCause,
+    supervisor::DemoSupervisor,
 };
-use super::{data::Data, http_access::HttpAccess};
-use crate::{failure::Failure, flags::duration, text, user_process};
+use super::{data::LocalDataDirectory, http_access::LocalHttpAccessFlags};
+use crate::{failure::CliError, flags::duration, text, user_process};
 
 /// Maximum number of lines that wait to be printed.
 const EVENTS_QUEUE: usize = 1024;
@@ -79,7 +79,7 @@ pub(crate) struct DemoArgs {
     #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"], conflicts_with = "state_machine")]
     executor: Option<String>,
     #[command(flatten)]
-    http_access: HttpAccess,
+    http_access: LocalHttpAccessFlags,
     /// Require TLS and certificates on all connections
     #[arg(long)]
     tls: bool,
@@ -92,15 +92,15 @@ pub(crate) struct DemoArgs {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
-    let mut signals =
-        Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
-    let data = Data::prepare(arguments.data_dir.as_deref(), "raftctl-demo-")?;
+pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), CliError> {
+    let mut signals = DemoStopSignals::listen()
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
+    let data = LocalDataDirectory::prepare(arguments.data_dir.as_deref(), "raftctl-demo-")?;
     data.check_layout(&plan::node_name(1))?;
     let host = address::loopback();
     let certificates = if arguments.tls {
-        let certificates = Certificates::prepare(data.path().join("tls"), arguments.nodes);
-        Some(certificates.map_err(Failure::failed)?)
+        let certificates = DemoCertificates::prepare(data.path().join("tls"), arguments.nodes);
+        Some(certificates.map_err(CliError::failed)?)
     } else {
         None
     };
@@ -108,11 +108,11 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         .state_machine
         .then(user_process::private_directory)
         .transpose()?;
-    let options = plan::Options {
+    let options = plan::DemoConfig {
         nodes: arguments.nodes,
         host,
         base_port: arguments.base_port,
-        state_machine: sockets.as_ref().map(|sockets| plan::StateMachine {
+        state_machine: sockets.as_ref().map(|sockets| plan::DemoStateMachine {
             command: &arguments.command,
             sockets: sockets.path(),
         }),
@@ -125,18 +125,18 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         certificates: certificates.as_ref(),
     };
     let processes = plan::processes(&options);
-    ports::check(host, &processes).map_err(Failure::failed)?;
-    let mut demo = Demo::start(processes, arguments)?;
-    demo.introduce(data.path()).await;
+    ports::check(host, &processes).map_err(CliError::failed)?;
+    let mut demo = DemoRunner::start(processes, arguments)?;
+    demo.print_introduction(data.path()).await;
     if let Some(certificates) = &certificates {
-        demo.say(&format!(
+        demo.print_notice(&format!(
             "all connections use TLS; call it with: raftctl --endpoints {} {credentials} status",
             plan::all_nodes(&options),
-            credentials = certificates.words_of_client()
+            credentials = certificates.client_shell_flags()
         ))
         .await;
     }
-    demo.say(&page::serve(&options)).await;
+    demo.print_notice(&web_ui::serve(&options)).await;
     let end = demo.watch(&options, &mut signals).await;
     let result = demo.stop(end, &mut signals).await;
     data.remove()?;
@@ -144,9 +144,9 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
 }
 
 /// The signals that stop a demo gracefully.
-struct Signals([Signal; 3]);
+struct DemoStopSignals([Signal; 3]);
 
-impl Signals {
+impl DemoStopSignals {
     fn listen() -> std::io::Result<Self> {
         let kinds = [
             SignalKind::interrupt(),
@@ -168,7 +168,7 @@ impl Signals {
 }
 
 /// The reason why a demo ends.
-enum End {
+enum DemoEndReason {
     /// All replicators have executed all operations.
     Done,
     /// A signal arrived.
@@ -179,32 +179,32 @@ enum End {
     ProcessFailed(usize, String),
 }
 
-struct Demo {
-    children: Children,
-    events: mpsc::Receiver<Event>,
-    progress: Progress,
-    printer: Printer,
+struct DemoRunner {
+    supervisor: DemoSupervisor,
+    events: mpsc::Receiver<ChildProcessEvent>,
+    progress: DemoProgress,
+    printer: DemoLogPrinter,
     operations: Option<u64>,
     /// The last line on stderr of each process.
     last_errors: Vec<String>,
 }
 
-impl Demo {
-    fn start(processes: Vec<Process>, arguments: &DemoArgs) -> Result<Self, Failure> {
+impl DemoRunner {
+    fn start(processes: Vec<DemoProcessSpec>, arguments: &DemoArgs) -> Result<Self, CliError> {
         let binary = std::env::current_exe().map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot find the binary of raftctl: {error}; start it by its path"
             ))
         })?;
-        let printer = Printer::new(!arguments.no_heartbeats)?;
+        let printer = DemoLogPrinter::new(!arguments.no_heartbeats)?;
         let (sender, events) = mpsc::channel(EVENTS_QUEUE);
         let last_errors = vec![String::new(); processes.len()];
-        let mut children = Children::new(binary, processes, sender);
-        for slot in 0..children.processes().len() {
+        let mut supervisor = DemoSupervisor::new(binary, processes, sender);
+        for slot in 0..supervisor.processes().len() {
             // On an error, dropping the handles kills the processes that are already running.
-            children.start(slot).map_err(|error| {
-                let process = &children.processes()[slot];
-                Failure::failed(format!(
+            supervisor.start(slot).map_err(|error| {
+                let process = &supervisor.processes()[slot];
+                CliError::failed(format!(
                     "cannot start {} ({}): {error}",
                     process.name,
                     child::binary_of(process)
@@ -212,30 +212,30 @@ impl Demo {
             })?;
         }
         Ok(Self {
-            children,
+            supervisor,
             events,
-            progress: Progress::new(arguments.nodes, arguments.operations),
+            progress: DemoProgress::new(arguments.nodes, arguments.operations),
             printer,
             operations: arguments.operations,
             last_errors,
         })
     }
 
-    async fn introduce(&self, data: &Path) {
+    async fn print_introduction(&self, data: &Path) {
         let nodes = self
-            .children
+            .supervisor
             .processes()
             .iter()
-            .filter(|process| process.role == Role::Node)
+            .filter(|process| process.role == DemoProcessRole::Node)
             .count();
         let nodes = text::count(u64::try_from(nodes).unwrap_or(u64::MAX), "node");
         let has = |role| {
-            self.children
+            self.supervisor
                 .processes()
                 .iter()
                 .any(|process| process.role == role)
         };
-        let others = match (has(Role::StateMachine), has(Role::Client)) {
+        let others = match (has(DemoProcessRole::StateMachine), has(DemoProcessRole::Client)) {
             (false, _) => "replicators and a client",
             (true, false) => "replicators and state machines",
             (true, true) => "replicators, state machines and a client",
@@ -244,21 +244,25 @@ impl Demo {
             "{nodes} with {others}, data in {}; Ctrl-C ends it",
             data.display()
         );
-        self.say(&line).await;
+        self.print_notice(&line).await;
         if let Some(notice) = DEBUG_NOTICE {
-            self.say(notice).await;
+            self.print_notice(notice).await;
         }
     }
 
-    async fn say(&self, text: &str) {
+    async fn print_notice(&self, text: &str) {
         for line in text.lines() {
             self.printer.print("demo", 0, line).await;
         }
     }
 
     /// Prints log lines until the demo has to end, and what users can do when it is ready.
-    async fn watch(&mut self, options: &plan::Options<'_>, signals: &mut Signals) -> End {
-        let commands = examples::commands(options, self.children.binary());
+    async fn watch(
+        &mut self,
+        options: &plan::DemoConfig<'_>,
+        signals: &mut DemoStopSignals,
+    ) -> DemoEndReason {
+        let commands = examples::commands(options, self.supervisor.binary());
         let ready = async { ready::wait(options).await + "\n" + &commands };
         let mut ready = Box::pin(ready);
         let mut is_ready = false;
@@ -270,50 +274,50 @@ impl Demo {
             }
             let event = tokio::select! {
                 event = self.events.recv() => event,
-                Some(()) = async { executed.as_mut()?.await; Some(()) } => return End::Done,
+                Some(()) = async { executed.as_mut()?.await; Some(()) } => return DemoEndReason::Done,
                 line = &mut ready, if !is_ready => {
                     is_ready = true;
                     tokio::select! {
-                        () = self.say(&line) => continue,
-                        () = signals.next() => return End::Interrupted,
+                        () = self.print_notice(&line) => continue,
+                        () = signals.next() => return DemoEndReason::Interrupted,
                     }
                 }
-                slot = self.children.next_restart() => {
-                    let Err(error) = self.children.start(slot) else {
+                slot = self.supervisor.next_restart() => {
+                    let Err(error) = self.supervisor.start(slot) else {
                         continue;
                     };
                     let status = format!("cannot start: {error}");
-                    if let Some(end) = self.restart_later(slot, status, Cause::Failed, signals).await {
+                    if let Some(end) = self.restart_later(slot, status, ProcessExitCause::Failed, signals).await {
                         return end;
                     }
                     continue;
                 }
-                () = signals.next() => return End::Interrupted,
+                () = signals.next() => return DemoEndReason::Interrupted,
             };
             match event {
-                Some(Event::Line { child, line, stream }) => {
+                Some(ChildProcessEvent::Line { child, line, stream }) => {
                     tokio::select! {
-                        () = self.line(child, line, stream) => {}
-                        () = signals.next() => return End::Interrupted,
+                        () = self.handle_line(child, line, stream) => {}
+                        () = signals.next() => return DemoEndReason::Interrupted,
                     }
                 }
-                Some(Event::Ended { child, status }) => {
-                    self.children.ended(child);
+                Some(ChildProcessEvent::Ended { child, status }) => {
+                    self.supervisor.ended(child);
                     if !self.may_end(child, &status) {
-                        let cause = self.children.cause_of_exit(child, &status);
+                        let cause = self.supervisor.cause_of_exit(child, &status);
                         let status = child::describe_exit(&status);
                         if let Some(end) = self.restart_later(child, status, cause, signals).await {
                             return end;
                         }
                     }
                 }
-                None => return End::Interrupted,
+                None => return DemoEndReason::Interrupted,
             }
             if self.progress.is_done() {
-                return End::Done;
+                return DemoEndReason::Done;
             }
             if self.printer.is_closed() {
-                return End::OutputClosed;
+                return DemoEndReason::OutputClosed;
             }
         }
     }
@@ -323,96 +327,98 @@ impl Demo {
         &mut self,
         slot: usize,
         status: String,
-        cause: Cause,
-        signals: &mut Signals,
-    ) -> Option<End> {
-        let Some(delay) = self.children.schedule_restart(slot, cause) else {
-            return Some(End::ProcessFailed(slot, status));
+        cause: ProcessExitCause,
+        signals: &mut DemoStopSignals,
+    ) -> Option<DemoEndReason> {
+        let Some(delay) = self.supervisor.schedule_restart(slot, cause) else {
+            return Some(DemoEndReason::ProcessFailed(slot, status));
         };
-        let name = &self.children.processes()[slot].name;
+        let name = &self.supervisor.processes()[slot].name;
         let line = format!(
             "{name} ended: {status}; starting it again in {} s",
             delay.as_secs()
         );
         tokio::select! {
-            () = self.say(&line) => None,
-            () = signals.next() => Some(End::Interrupted),
+            () = self.print_notice(&line) => None,
+            () = signals.next() => Some(DemoEndReason::Interrupted),
         }
     }
 
-    async fn line(&mut self, child: usize, line: String, stream: Stream) {
+    async fn handle_line(&mut self, child: usize, line: String, stream: ChildOutputStream) {
         // The demo has printed this notice once, for all its processes.
         if DEBUG_NOTICE == Some(&line) {
             return;
         }
-        let process = &self.children.processes()[child];
-        if stream == Stream::Stdout {
+        let process = &self.supervisor.processes()[child];
+        if stream == ChildOutputStream::Stdout {
             self.progress.observe(process.role, &line);
         }
         self.printer.print(&process.name, process.number, &line).await;
-        if stream == Stream::Stderr {
+        if stream == ChildOutputStream::Stderr {
             self.last_errors[child] = line;
         }
     }
 
     /// Only the client ends by itself, after it has submitted all operations.
     fn may_end(&self, child: usize, status: &std::io::Result<std::process::ExitStatus>) -> bool {
-        self.children.processes()[child].role == Role::Client
+        self.supervisor.processes()[child].role == DemoProcessRole::Client
             && self.progress.are_accepted()
             && child::is_success(status)
     }
 
     /// Stops all processes, prints their remaining lines, and returns the result of the demo.
-    async fn stop(mut self, end: End, signals: &mut Signals) -> Result<(), Failure> {
+    async fn stop(mut self, end: DemoEndReason, signals: &mut DemoStopSignals) -> Result<(), CliError> {
         match &end {
-            End::Done => {
+            DemoEndReason::Done => {
                 let operations = text::count(self.operations.unwrap_or_default(), "operation");
-                self.say(&format!("{operations} executed on all replicators; stopping"))
+                self.print_notice(&format!("{operations} executed on all replicators; stopping"))
                     .await;
             }
-            End::Interrupted => self.say("stopping; Ctrl-C again kills").await,
-            End::ProcessFailed(child, status) => {
-                self.say(&format!(
+            DemoEndReason::Interrupted => self.print_notice("stopping; Ctrl-C again kills").await,
+            DemoEndReason::ProcessFailed(child, status) => {
+                self.print_notice(&format!(
                     "{} ended: {status}; stopping",
-                    self.children.processes()[*child].name
+                    self.supervisor.processes()[*child].name
                 ))
                 .await;
             }
-            End::OutputClosed => {}
+            DemoEndReason::OutputClosed => {}
         }
-        self.children.stop_next();
+        self.supervisor.stop_next();
         let kill_at = Instant::now() + STOP_TIMEOUT;
         // Ends when all processes have ended, or with the third signal.
-        while self.children.are_running() {
-            let is_killing = self.children.are_killed();
+        while self.supervisor.are_running() {
+            let is_killing = self.supervisor.are_killed();
             tokio::select! {
                 () = self.next_event() => {}
-                () = tokio::time::sleep_until(kill_at), if !is_killing => self.children.kill(),
-                () = signals.next() => if is_killing { break } else { self.children.kill() },
+                () = tokio::time::sleep_until(kill_at), if !is_killing => self.supervisor.kill(),
+                () = signals.next() => if is_killing { break } else { self.supervisor.kill() },
             }
         }
         self.printer.finish(signals).await;
         match end {
-            End::Done | End::Interrupted => Ok(()),
-            End::OutputClosed => Err(Failure::OutputClosed),
-            End::ProcessFailed(child, status) => Err(self.process_failure(child, &status)),
+            DemoEndReason::Done | DemoEndReason::Interrupted => Ok(()),
+            DemoEndReason::OutputClosed => Err(CliError::OutputClosed),
+            DemoEndReason::ProcessFailed(child, status) => Err(self.process_failure(child, &status)),
         }
     }
 
     /// Processes the next event during the shutdown.
     async fn next_event(&mut self) {
         match self.events.recv().await {
-            Some(Event::Line { child, line, stream }) => self.line(child, line, stream).await,
-            Some(Event::Ended { child, .. }) => {
-                self.children.ended(child);
-                self.children.stop_next();
+            Some(ChildProcessEvent::Line { child, line, stream }) => {
+                self.handle_line(child, line, stream).await
+            }
+            Some(ChildProcessEvent::Ended { child, .. }) => {
+                self.supervisor.ended(child);
+                self.supervisor.stop_next();
             }
             None => {}
         }
     }
 
-    fn process_failure(&self, child: usize, status: &str) -> Failure {
-        let process = &self.children.processes()[child];
+    fn process_failure(&self, child: usize, status: &str) -> CliError {
+        let process = &self.supervisor.processes()[child];
         let binary = child::binary_of(process);
         let last = &self.last_errors[child];
         let details = if last.is_empty() {
@@ -420,7 +426,7 @@ impl Demo {
         } else {
             format!("its last error: {last}")
         };
-        Failure::failed(format!(
+        CliError::failed(format!(
             "{} ({binary}) ended unexpectedly: {status}; {details}",
             process.name
         ))
@@ -428,14 +434,14 @@ impl Demo {
 }
 
 /// Prints lines, in colour on a terminal, without blocking the async runtime.
-struct Printer {
+struct DemoLogPrinter {
     lines: Lines,
     colour: bool,
     heartbeats: bool,
 }
 
-impl Printer {
-    fn new(heartbeats: bool) -> Result<Self, Failure> {
+impl DemoLogPrinter {
+    fn new(heartbeats: bool) -> Result<Self, CliError> {
         let stdout = std::io::stdout();
         let colour = match AutoStream::choice(&stdout) {
             ColorChoice::Never => false,
@@ -443,7 +449,7 @@ impl Printer {
             ColorChoice::Always | ColorChoice::AlwaysAnsi => true,
         };
         let lines = Lines::stdout()
-            .map_err(|error| Failure::failed(format!("cannot start a thread: {error}; see ulimit -u")))?;
+            .map_err(|error| CliError::failed(format!("cannot start a thread: {error}; see ulimit -u")))?;
         Ok(Self {
             lines,
             colour,
@@ -452,9 +458,9 @@ impl Printer {
     }
 
     async fn print(&self, name: &str, number: u16, line: &str) {
-        if self.heartbeats || paint::kind(line) != Kind::Heartbeat {
+        if self.heartbeats || colours::kind(line) != DemoLineKind::Heartbeat {
             self.lines
-                .line(paint::render(name, number, line, self.colour))
+                .line(colours::render(name, number, line, self.colour))
                 .await;
         }
     }
@@ -466,7 +472,7 @@ impl Printer {
     }
 
     /// Waits until all lines are written, or a signal arrives.
-    async fn finish(&self, signals: &mut Signals) {
+    async fn finish(&self, signals: &mut DemoStopSignals) {
         let (written, all_written) = oneshot::channel::<()>();
         let finished = async {
             self.lines.once_written(None, move || drop(written)).await;

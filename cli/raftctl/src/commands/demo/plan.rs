@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use super::certificates::Certificates;
-use crate::{binary::Binary, user_process::Launch};
+use super::certificates::DemoCertificates;
+use crate::{binary::LinkedBinary, user_process::StateMachineProcessSpec};
 
 /// Distance of a replicator's port from the port of its node.
 const REPLICATOR_OFFSET: u16 = 1000;
@@ -17,14 +17,14 @@ const NODE_HTTP_OFFSET: u16 = 3000;
 /// Distance of a replicator's HTTP port from the port of its node.
 const REPLICATOR_HTTP_OFFSET: u16 = 4000;
 
-/// Distance of the page's port from the port of the first node.
-const PAGE_OFFSET: u16 = 2999;
+/// Distance of the web UI's port from the port of the first node.
+const WEB_UI_OFFSET: u16 = 2999;
 
 /// The session of the demo's test client.
 const CLIENT_ID: &str = "demo";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum DemoProcessRole {
     Node,
     /// With the number of its node.
     Replicator(u16),
@@ -32,7 +32,7 @@ pub(super) enum Role {
     Client,
 }
 
-impl Role {
+impl DemoProcessRole {
     /// Position in the shutdown, starting at 1. A process stops before those that it uses.
     pub(super) fn stop_order(self) -> u8 {
         match self {
@@ -45,39 +45,39 @@ impl Role {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Process {
+pub(super) struct DemoProcessSpec {
     /// Prefix of its log lines.
     pub(super) name: String,
-    pub(super) role: Role,
+    pub(super) role: DemoProcessRole,
     /// Number of its node; 0 for the client.
     pub(super) number: u16,
-    pub(super) command: Command,
+    pub(super) command: DemoProcessCommand,
     /// Ports that it listens on.
     pub(super) ports: Vec<u16>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Command {
+pub(super) enum DemoProcessCommand {
     /// A binary that raftctl contains, and its arguments.
-    Own(Binary, Vec<OsString>),
-    User(Launch),
+    Builtin(LinkedBinary, Vec<OsString>),
+    User(StateMachineProcessSpec),
 }
 
 /// The user's state machine.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StateMachine<'a> {
+pub(super) struct DemoStateMachine<'a> {
     pub(super) command: &'a [OsString],
     /// The directory of its sockets.
     pub(super) sockets: &'a Path,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Options<'a> {
+pub(super) struct DemoConfig<'a> {
     pub(super) nodes: u16,
     /// The address that all processes listen on.
     pub(super) host: IpAddr,
     pub(super) base_port: u16,
-    pub(super) state_machine: Option<StateMachine<'a>>,
+    pub(super) state_machine: Option<DemoStateMachine<'a>>,
     pub(super) data: &'a Path,
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
@@ -86,10 +86,10 @@ pub(super) struct Options<'a> {
     pub(super) executor: Option<&'a str>,
     pub(super) http_flags: &'a [OsString],
     /// `None` without TLS.
-    pub(super) certificates: Option<&'a Certificates>,
+    pub(super) certificates: Option<&'a DemoCertificates>,
 }
 
-impl Options<'_> {
+impl DemoConfig<'_> {
     /// Whether replicators print a line for each operation that they execute.
     pub(super) fn prints_operations(&self) -> bool {
         self.state_machine.is_none() && self.executor != Some("none")
@@ -97,7 +97,7 @@ impl Options<'_> {
 }
 
 /// All processes in the order of their start: each before those that connect to it.
-pub(super) fn processes(options: &Options<'_>) -> Vec<Process> {
+pub(super) fn processes(options: &DemoConfig<'_>) -> Vec<DemoProcessSpec> {
     let numbers = || 1..=options.nodes;
     // A state machine would not understand the operations of the test client, so it gets them only on request.
     let has_client = options.state_machine.is_none() || options.operations.is_some();
@@ -109,7 +109,7 @@ pub(super) fn processes(options: &Options<'_>) -> Vec<Process> {
         .collect()
 }
 
-fn port(options: &Options<'_>, number: u16, offset: u16) -> u16 {
+fn port(options: &DemoConfig<'_>, number: u16, offset: u16) -> u16 {
     let port = options
         .base_port
         .checked_add(offset)
@@ -118,31 +118,31 @@ fn port(options: &Options<'_>, number: u16, offset: u16) -> u16 {
 }
 
 /// The address of a port, with brackets for IPv6.
-fn address(options: &Options<'_>, port: u16) -> SocketAddr {
+fn address(options: &DemoConfig<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(options.host, port)
 }
 
 /// The command that starts the state machine of a member, if the demo has one.
-pub(super) fn launch(options: &Options<'_>, number: u16) -> Option<Launch> {
-    let StateMachine { command, sockets } = options.state_machine?;
-    Some(Launch {
+pub(super) fn launch(options: &DemoConfig<'_>, number: u16) -> Option<StateMachineProcessSpec> {
+    let DemoStateMachine { command, sockets } = options.state_machine?;
+    Some(StateMachineProcessSpec {
         command: command.to_vec(),
         socket: sockets.join(format!("machine{number}.sock")),
         data: options.data.join(format!("machine{number}")),
     })
 }
 
-fn state_machine(options: &Options<'_>, number: u16) -> Option<Process> {
-    Some(Process {
+fn state_machine(options: &DemoConfig<'_>, number: u16) -> Option<DemoProcessSpec> {
+    Some(DemoProcessSpec {
         name: format!("machine{number}"),
-        role: Role::StateMachine,
+        role: DemoProcessRole::StateMachine,
         number,
-        command: Command::User(launch(options, number)?),
+        command: DemoProcessCommand::User(launch(options, number)?),
         ports: Vec::new(),
     })
 }
 
-fn replicator(options: &Options<'_>, number: u16) -> Process {
+fn replicator(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
     let name = format!("q4node{number}");
     let listen = port(options, number, REPLICATOR_OFFSET);
     let http = port(options, number, REPLICATOR_HTTP_OFFSET);
@@ -164,11 +164,11 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
     } else if let Some(executor) = options.executor {
         arguments.extend(["--executor", executor].map(Into::into));
     }
-    Process {
+    DemoProcessSpec {
         name,
-        role: Role::Replicator(number),
+        role: DemoProcessRole::Replicator(number),
         number,
-        command: Command::Own(Binary::RaftReplicator, arguments),
+        command: DemoProcessCommand::Builtin(LinkedBinary::RaftReplicator, arguments),
         ports: vec![listen, http],
     }
 }
@@ -178,7 +178,7 @@ pub(super) fn node_name(number: u16) -> String {
     format!("node{number}")
 }
 
-fn node(options: &Options<'_>, number: u16) -> Process {
+fn node(options: &DemoConfig<'_>, number: u16) -> DemoProcessSpec {
     let name = node_name(number);
     let listen = port(options, number, 0);
     let http = port(options, number, NODE_HTTP_OFFSET);
@@ -209,17 +209,17 @@ fn node(options: &Options<'_>, number: u16) -> Process {
     ];
     arguments.extend(member_flags(options, number));
     arguments.extend_from_slice(options.http_flags);
-    Process {
+    DemoProcessSpec {
         name,
-        role: Role::Node,
+        role: DemoProcessRole::Node,
         number,
-        command: Command::Own(Binary::RaftNode, arguments),
+        command: DemoProcessCommand::Builtin(LinkedBinary::RaftNode, arguments),
         ports: vec![listen, http],
     }
 }
 
 /// The flags that a node and its replicator share.
-fn member_flags(options: &Options<'_>, number: u16) -> Vec<OsString> {
+fn member_flags(options: &DemoConfig<'_>, number: u16) -> Vec<OsString> {
     let certificates = options.certificates;
     let mut flags = certificates.map_or_else(Vec::new, |certificates| certificates.flags_of_member(number));
     let retain_all = options.retain_all.map(|is_on| format!("--retain-all={is_on}"));
@@ -227,19 +227,19 @@ fn member_flags(options: &Options<'_>, number: u16) -> Vec<OsString> {
     flags
 }
 
-/// The port of the page that shows the cluster.
-pub(super) fn page_port(options: &Options<'_>) -> u16 {
-    port(options, 1, PAGE_OFFSET)
+/// The port of the web UI that shows the cluster.
+pub(super) fn web_ui_port(options: &DemoConfig<'_>) -> u16 {
+    port(options, 1, WEB_UI_OFFSET)
 }
 
 /// The addresses of all nodes, for `--endpoints`.
-pub(super) fn all_nodes(options: &Options<'_>) -> String {
+pub(super) fn all_nodes(options: &DemoConfig<'_>) -> String {
     let first = port(options, 1, 0);
     let last = port(options, options.nodes, 0);
     format!("{}..{last}", address(options, first))
 }
 
-fn client(options: &Options<'_>) -> Process {
+fn client(options: &DemoConfig<'_>) -> DemoProcessSpec {
     let mut arguments = vec!["--endpoints".into(), all_nodes(options).into()];
     if let Some(certificates) = options.certificates {
         arguments.extend(certificates.flags_of_client());
@@ -254,11 +254,11 @@ fn client(options: &Options<'_>) -> Process {
     if let Some(operations) = options.operations {
         arguments.extend(["--count".into(), operations.to_string().into()]);
     }
-    Process {
+    DemoProcessSpec {
         name: "client".to_owned(),
-        role: Role::Client,
+        role: DemoProcessRole::Client,
         number: 0,
-        command: Command::Own(Binary::Raftctl, arguments),
+        command: DemoProcessCommand::Builtin(LinkedBinary::Raftctl, arguments),
         ports: Vec::new(),
     }
 }
@@ -270,9 +270,9 @@ mod tests {
 
     use super::*;
 
-    fn options(nodes: u16, base_port: u16) -> Options<'static> {
+    fn options(nodes: u16, base_port: u16) -> DemoConfig<'static> {
         let data = Path::new("/data");
-        Options {
+        DemoConfig {
             nodes,
             host: Ipv4Addr::LOCALHOST.into(),
             base_port,
@@ -287,8 +287,8 @@ mod tests {
         }
     }
 
-    fn line(process: &Process) -> String {
-        let Command::Own(binary, arguments) = &process.command else {
+    fn line(process: &DemoProcessSpec) -> String {
+        let DemoProcessCommand::Builtin(binary, arguments) = &process.command else {
             panic!("{process:?} is a state machine");
         };
         let arguments: Vec<&str> = arguments
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn replicators_get_the_executor() {
-        let silent = Options {
+        let silent = DemoConfig {
             executor: Some("none"),
             ..options(1, 5001)
         };
@@ -330,8 +330,8 @@ mod tests {
 
     #[test]
     fn all_processes_have_certificates_with_tls() {
-        let certificates = Certificates("/data/tls".into());
-        let processes = processes(&Options {
+        let certificates = DemoCertificates("/data/tls".into());
+        let processes = processes(&DemoConfig {
             certificates: Some(&certificates),
             ..options(2, 5001)
         });
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn addresses_of_ipv6_have_brackets() {
-        let options = Options {
+        let options = DemoConfig {
             host: Ipv6Addr::LOCALHOST.into(),
             ..options(2, 5001)
         };
@@ -371,7 +371,7 @@ mod tests {
                 .into_iter()
                 .flat_map(|process| process.ports)
                 .collect();
-            assert!(!ports.contains(&page_port(&options(9, base_port))));
+            assert!(!ports.contains(&web_ui_port(&options(9, base_port))));
             assert_eq!(
                 ports.iter().collect::<BTreeSet<_>>().len(),
                 36,

@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use anyhow::bail;
 
-use super::plan::Process;
+use super::plan::DemoProcessSpec;
 
 /// Fails if a port is in use; the error reports the port and the process that needs it.
-pub(super) fn check(host: IpAddr, processes: &[Process]) -> anyhow::Result<()> {
+pub(super) fn check(host: IpAddr, processes: &[DemoProcessSpec]) -> anyhow::Result<()> {
     // Holds all ports at the same time, which also detects a port that two processes of the demo need.
     let mut listeners = Vec::new();
     for process in processes {
@@ -33,8 +33,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        binary::Binary,
-        commands::demo::plan::{Command, Role},
+        binary::LinkedBinary,
+        commands::demo::plan::{DemoProcessCommand, DemoProcessRole},
     };
 
     #[test]
@@ -42,11 +42,11 @@ mod tests {
         let host = Ipv4Addr::LOCALHOST.into();
         let busy = TcpListener::bind((host, 0)).unwrap();
         let port = busy.local_addr().unwrap().port();
-        let process = Process {
+        let process = DemoProcessSpec {
             name: "node3".to_owned(),
-            role: Role::Node,
+            role: DemoProcessRole::Node,
             number: 3,
-            command: Command::Own(Binary::RaftNode, Vec::new()),
+            command: DemoProcessCommand::Builtin(LinkedBinary::RaftNode, Vec::new()),
             ports: vec![port],
         };
         let error = check(host, std::slice::from_ref(&process)).unwrap_err();

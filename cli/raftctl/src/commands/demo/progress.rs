@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::plan::Role;
+use super::plan::DemoProcessRole;
 
 /// The operations that were committed, and executed by each replicator.
 #[derive(Clone, Debug)]
-pub(super) struct Progress {
+pub(super) struct DemoProgress {
     /// The number of operations to wait for.
     target: Option<u64>,
     accepted: u64,
@@ -16,7 +16,7 @@ pub(super) struct Progress {
     executed: BTreeMap<u16, u64>,
 }
 
-impl Progress {
+impl DemoProgress {
     pub(super) fn new(nodes: u16, target: Option<u64>) -> Self {
         Self {
             target,
@@ -27,20 +27,20 @@ impl Progress {
     }
 
     /// Processes a log line.
-    pub(super) fn observe(&mut self, role: Role, line: &str) {
+    pub(super) fn observe(&mut self, role: DemoProcessRole, line: &str) {
         match role {
-            Role::Client => {
+            DemoProcessRole::Client => {
                 if let Some(index) = committed_index(line) {
                     self.accepted += 1;
                     self.committed = self.committed.max(index);
                 }
             }
-            Role::Replicator(node) => {
+            DemoProcessRole::Replicator(node) => {
                 if let (Some(index), Some(executed)) = (executed_index(line), self.executed.get_mut(&node)) {
                     *executed = index.max(*executed);
                 }
             }
-            Role::Node | Role::StateMachine => {}
+            DemoProcessRole::Node | DemoProcessRole::StateMachine => {}
         }
     }
 
@@ -89,22 +89,22 @@ mod tests {
         )
     }
 
-    fn executes(node: u16, index: u64) -> (Role, String) {
+    fn executes(node: u16, index: u64) -> (DemoProcessRole, String) {
         (
-            Role::Replicator(node),
+            DemoProcessRole::Replicator(node),
             format!("Node {node} executes op=operation-{index} at index={index}"),
         )
     }
 
     #[test]
     fn demo_is_done_when_all_replicators_have_executed_all_operations() {
-        let mut progress = Progress::new(2, Some(2));
+        let mut progress = DemoProgress::new(2, Some(2));
         let steps = [
-            (Role::Client, accepted(1), false),
+            (DemoProcessRole::Client, accepted(1), false),
             (executes(1, 1).0, executes(1, 1).1, false),
             (executes(2, 1).0, executes(2, 1).1, false),
             (executes(1, 2).0, executes(1, 2).1, false),
-            (Role::Client, accepted(2), false),
+            (DemoProcessRole::Client, accepted(2), false),
             (executes(2, 2).0, executes(2, 2).1, true),
         ];
         for (role, line, done) in steps {
@@ -115,29 +115,35 @@ mod tests {
 
     #[test]
     fn demo_without_a_target_never_ends() {
-        let mut progress = Progress::new(1, None);
-        progress.observe(Role::Client, &accepted(1));
-        progress.observe(Role::Replicator(1), &executes(1, 1).1);
+        let mut progress = DemoProgress::new(1, None);
+        progress.observe(DemoProcessRole::Client, &accepted(1));
+        progress.observe(DemoProcessRole::Replicator(1), &executes(1, 1).1);
         assert!(!progress.is_done() && !progress.are_accepted());
     }
 
     #[test]
     fn lines_of_other_processes_and_quoted_lines_are_ignored() {
         for (role, line) in [
-            (Role::Node, "Node 1 executes op=x at index=1"),
-            (Role::Client, "Node 1 executes op=x at index=1"),
-            (Role::Replicator(1), "Node 1: commitIndex=1, total entries=1"),
-            (Role::Replicator(1), "Node 1 executes op=x at index=y"),
-            (Role::Replicator(7), "Node 7 executes op=x at index=1"),
+            (DemoProcessRole::Node, "Node 1 executes op=x at index=1"),
+            (DemoProcessRole::Client, "Node 1 executes op=x at index=1"),
+            (
+                DemoProcessRole::Replicator(1),
+                "Node 1: commitIndex=1, total entries=1",
+            ),
+            (DemoProcessRole::Replicator(1), "Node 1 executes op=x at index=y"),
+            (DemoProcessRole::Replicator(7), "Node 7 executes op=x at index=1"),
         ] {
-            let mut progress = Progress::new(1, Some(1));
-            progress.observe(Role::Client, &accepted(1));
+            let mut progress = DemoProgress::new(1, Some(1));
+            progress.observe(DemoProcessRole::Client, &accepted(1));
             progress.observe(role, line);
             assert!(!progress.is_done(), "{line}");
         }
-        let mut progress = Progress::new(1, Some(1));
-        progress.observe(Role::Client, &accepted(1));
-        progress.observe(Role::Replicator(1), "Node 1 executes op=a at index=9 at index=1");
+        let mut progress = DemoProgress::new(1, Some(1));
+        progress.observe(DemoProcessRole::Client, &accepted(1));
+        progress.observe(
+            DemoProcessRole::Replicator(1),
+            "Node 1 executes op=a at index=9 at index=1",
+        );
         assert!(progress.is_done());
         assert_eq!(progress.executed[&1], 1);
     }

@@ -5,25 +5,25 @@ use std::time::Duration;
 use raftlog_client::Options;
 use raftlog_health::member;
 
-use super::{page, plan};
+use super::{plan, web_ui};
 use crate::{
     cluster_status::{self, EVENT_STORE_LEVEL},
-    failure::Failure,
+    failure::CliError,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Time limit for the answer of each node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for the response of each node.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a line when all state machines listen and all nodes are ready at their highest feature level. The line names level 3,
 /// because scripts wait for it.
-pub(super) async fn wait(options: &plan::Options<'_>) -> String {
-    let client = match page::cluster(options).and_then(|common| common.client(Options::default())) {
+pub(super) async fn wait(options: &plan::DemoConfig<'_>) -> String {
+    let client = match web_ui::cluster(options).and_then(|common| common.client(Options::default())) {
         Ok(client) => client,
-        Err(Failure::Exit { message, .. }) => {
+        Err(CliError::Exit { message, .. }) => {
             return format!("cannot tell when the cluster is up: {message}");
         }
-        Err(Failure::OutputClosed) => return "cannot tell when the cluster is up".to_owned(),
+        Err(CliError::OutputClosed) => return "cannot tell when the cluster is up".to_owned(),
     };
     for launch in (1..=options.nodes).filter_map(|number| plan::launch(options, number)) {
         while !launch.is_listening().await {
@@ -32,20 +32,20 @@ pub(super) async fn wait(options: &plan::Options<'_>) -> String {
     }
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if cluster_status::offer_all_features(&client, ANSWER_TIMEOUT).await {
+        if cluster_status::offer_all_features(&client, RESPONSE_TIMEOUT).await {
             return format!("ready at feature level {EVENT_STORE_LEVEL}");
         }
     }
 }
 
 /// Returns when all replicators have executed the operation at `index`, if they print no line that says so.
-pub(super) async fn executed(options: &plan::Options<'_>, index: u64) {
-    let client = page::cluster(options).and_then(|common| common.client(Options::default()));
+pub(super) async fn executed(options: &plan::DemoConfig<'_>, index: u64) {
+    let client = web_ui::cluster(options).and_then(|common| common.client(Options::default()));
     let (false, Ok(client)) = (options.prints_operations(), client) else {
         return std::future::pending().await;
     };
     loop {
-        let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
+        let nodes = cluster_status::fetch_given(&client, RESPONSE_TIMEOUT).await;
         let mut executed = nodes
             .iter()
             .map(|node| member::executed_index(node.status.as_ref()?));

@@ -8,16 +8,18 @@ use raftlog_health::Situation;
 use tokio::sync::Mutex;
 
 use super::EraseArgs;
-use super::status::{ArchiveStatus, State};
-use super::waiting::Waiting;
-use crate::{archives, common::Common, failure::Failure, survey::Survey, text};
+use super::poller::ErasurePoller;
+use super::status::{ArchiveErasureView, CopyErasureState};
+use crate::{
+    archives, common::CommandContext, failure::CliError, status_collector::ClusterStatusCollector, text,
+};
 
 /// Time limit for the status of each node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// An archiver with the default flush interval needs a minute.
 const CATCH_UP_MAX: Duration = Duration::from_mins(5);
 
-pub(super) struct Archive {
+pub(super) struct ArchiveErasureChecker {
     store: ArchiveStore,
     cluster: u64,
     /// The result of the last search.
@@ -26,8 +28,11 @@ pub(super) struct Archive {
     pub(super) soft_deletes_by_default: bool,
 }
 
-impl Archive {
-    pub(super) async fn open(common: &Common, arguments: &EraseArgs) -> Result<Option<Self>, Failure> {
+impl ArchiveErasureChecker {
+    pub(super) async fn open(
+        common: &CommandContext,
+        arguments: &EraseArgs,
+    ) -> Result<Option<Self>, CliError> {
         let Some(location) = &arguments.archive else {
             return Ok(None);
         };
@@ -36,13 +41,15 @@ impl Archive {
             MissingDirectoryPolicy::Fail,
             &arguments.bucket.clone().into(),
         )?;
-        let nodes = Survey::new(common, ANSWER_TIMEOUT)?.nodes().await;
+        let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
+            .nodes()
+            .await;
         let cluster = Situation::new(&nodes)
             .members
             .first()
             .map(|member| member.cluster_id);
         let unknown = "no member tells the ID of the cluster: see 'raftctl status'";
-        let cluster = cluster.ok_or_else(|| Failure::failed(unknown))?;
+        let cluster = cluster.ok_or_else(|| CliError::failed(unknown))?;
         let soft_deletes_by_default =
             matches!(location, ArchiveLocation::Bucket(bucket) if bucket.provider == CloudProvider::Google);
         Ok(Some(Self {
@@ -54,8 +61,8 @@ impl Archive {
     }
 
     /// Waits until the operations up to `last` are archived.
-    pub(super) async fn wait_for(&self, last: u64, limit: Option<Duration>) -> Result<(), Failure> {
-        let mut waiting = Waiting::up_to(limit.unwrap_or(CATCH_UP_MAX));
+    pub(super) async fn wait_for(&self, last: u64, limit: Option<Duration>) -> Result<(), CliError> {
+        let mut waiting = ErasurePoller::up_to(limit.unwrap_or(CATCH_UP_MAX));
         let url = self.store.url();
         loop {
             let end = self
@@ -70,7 +77,7 @@ impl Archive {
                 .pause(format!("operation {last} in {url}, which ends with {end}"))
                 .await
             {
-                return Err(Failure::failed(format!(
+                return Err(CliError::failed(format!(
                     "nothing was erased: {url} ends with operation {end}, before {last}; check the URL and the archiver"
                 )));
             }
@@ -90,14 +97,14 @@ impl Archive {
         Ok(found)
     }
 
-    /// The state of the erasures up to this index. A store that fails is like a member that does not answer.
-    pub(super) async fn status(&self, index: u64) -> ArchiveStatus {
+    /// The state of the erasures up to this index. A store that fails is like a member that does not respond.
+    pub(super) async fn status(&self, index: u64) -> ArchiveErasureView {
         let (state, message) = match self.progress(index).await {
             Ok(progress) => describe(progress),
-            Err(error) if error.is_temporary() => (State::Unknown, error.to_string()),
-            Err(error) => (State::Blocked, error.to_string()),
+            Err(error) if error.is_temporary() => (CopyErasureState::Unknown, error.to_string()),
+            Err(error) => (CopyErasureState::Blocked, error.to_string()),
         };
-        ArchiveStatus {
+        ArchiveErasureView {
             url: self.store.url().to_owned(),
             state,
             message,
@@ -105,29 +112,29 @@ impl Archive {
     }
 }
 
-fn describe(progress: ArchiveErasureProgress) -> (State, String) {
+fn describe(progress: ArchiveErasureProgress) -> (CopyErasureState, String) {
     match progress {
-        ArchiveErasureProgress::Applied => (State::Done, String::new()),
+        ArchiveErasureProgress::Applied => (CopyErasureState::Done, String::new()),
         ArchiveErasureProgress::NotStored => (
-            State::Pending,
+            CopyErasureState::Pending,
             "it lacks the erasure: check the URL, and that an archiver of this version runs".to_owned(),
         ),
         ArchiveErasureProgress::Stored(time) => (
-            State::Pending,
+            CopyErasureState::Pending,
             format!(
                 "it has had the erasure since {}, and keeps the data for --erase-after; after that, see the archiver's output",
                 archives::utc(time)
             ),
         ),
         ArchiveErasureProgress::Predecessor(cluster) => (
-            State::Blocked,
+            CopyErasureState::Blocked,
             format!(
                 "the predecessor of this cluster has the data: once you can do without it, delete the objects under {}/",
                 text::id(cluster)
             ),
         ),
         ArchiveErasureProgress::WithoutSubjects(name) => (
-            State::Blocked,
+            CopyErasureState::Blocked,
             format!(
                 "an earlier archiver wrote {name} without subjects: archive the cluster to a new URL, and delete this archive"
             ),

@@ -11,13 +11,15 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{Erasure, Mask};
 use serde::Serialize;
 
-use crate::{attributes, common::Common, failure::Failure, output::progress_bar, replicators, text::count};
+use crate::{
+    attributes, common::CommandContext, failure::CliError, output::progress_bar, replicators, text::count,
+};
 
 /// No more subjects are counted, since each takes memory.
 const SUBJECTS_MAX: u64 = 1_000_000;
 
 #[derive(Default, Serialize)]
-pub(super) struct Matches {
+pub(super) struct ErasureMatches {
     /// The number of selected operations that still have their data.
     operations: u64,
     /// The number of their subjects, up to [`SUBJECTS_MAX`].
@@ -30,22 +32,24 @@ pub(super) struct Matches {
     unfinished: BTreeMap<String, u64>,
 }
 
-impl Matches {
+impl ErasureMatches {
     /// Reads the selected operations, and counts those whose index passes the filter. An erasure from index 0 is known to have none.
     pub(super) async fn count(
-        common: &Common,
+        common: &CommandContext,
         client: &Client,
         erasure: &Erasure,
         timeout: Duration,
         filter: impl Fn(u64) -> bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         if erasure.from == 0 {
             return Ok(Self::default());
         }
         check_permission(common)?;
-        let mut counter = Counter::default();
+        let mut counter = ErasureMatchCounter::default();
         for consumer in client.list_consumers().await? {
-            counter.backlogs.push(Backlog::of(client, consumer).await?);
+            counter
+                .backlogs
+                .push(ConsumerBacklog::of(client, consumer).await?);
         }
         visit(common, erasure, timeout, |operation| {
             if filter(operation.index) {
@@ -57,10 +61,10 @@ impl Matches {
     }
 }
 
-/// A refused call would be a line in the audit log.
-fn check_permission(common: &Common) -> Result<(), Failure> {
+/// A rejected call would be a line in the audit log.
+fn check_permission(common: &CommandContext) -> Result<(), CliError> {
     if common.lacks_read {
-        return Err(Failure::failed(
+        return Err(CliError::failed(
             "counting needs the permission read: give the credentials of a client that has it",
         ));
     }
@@ -69,11 +73,11 @@ fn check_permission(common: &Common) -> Result<(), Failure> {
 
 /// Shows each selected operation to the visitor, in no certain order. Returns the index from which on the members had them.
 pub(super) async fn visit(
-    common: &Common,
+    common: &CommandContext,
     erasure: &Erasure,
     timeout: Duration,
     mut visitor: impl FnMut(&LoggedOperation),
-) -> Result<u64, Failure> {
+) -> Result<u64, CliError> {
     check_permission(common)?;
     let replicators = replicators::find_any(common, timeout).await?;
     let log = common.log_of(
@@ -112,7 +116,7 @@ async fn visit_part(
     let selection = Selection::new().from_index(part.from).to_index(part.through);
     let selection = part.subjects.iter().fold(selection, Selection::subject);
     let selection = part.prefixes.iter().fold(selection, Selection::prefix);
-    let bar = progress_bar("counting {bar:40} index {pos} of {len}", part.through);
+    let exclusion = progress_bar("counting {exclusion:40} index {pos} of {len}", part.through);
     let mut read = log.read_selected(selection);
     while let Some(batch) = read.next().await? {
         for operation in &batch.operations {
@@ -121,9 +125,9 @@ async fn visit_part(
                 visitor(operation);
             }
         }
-        bar.set_position(read.searched_through().unwrap_or(0));
+        exclusion.set_position(read.searched_through().unwrap_or(0));
     }
-    bar.finish_and_clear();
+    exclusion.finish_and_clear();
     Ok(())
 }
 
@@ -163,13 +167,13 @@ fn parts(erasure: &Erasure) -> Vec<Erasure> {
 }
 
 #[derive(Default)]
-struct Counter {
-    matches: Matches,
-    backlogs: Vec<Backlog>,
+struct ErasureMatchCounter {
+    matches: ErasureMatches,
+    backlogs: Vec<ConsumerBacklog>,
     subject_hashes: HashSet<u64>,
 }
 
-impl Counter {
+impl ErasureMatchCounter {
     fn add(&mut self, operation: &LoggedOperation) {
         let matches = &mut self.matches;
         if operation.erased {
@@ -190,7 +194,7 @@ impl Counter {
 }
 
 /// The operations that a consumer has not finished, whether they are pending or scheduled.
-struct Backlog {
+struct ConsumerBacklog {
     consumer: String,
     filter: ConsumerFilter,
     /// The first unfinished index of the subjects in open queues, and that of all others.
@@ -198,8 +202,8 @@ struct Backlog {
     next: u64,
 }
 
-impl Backlog {
-    async fn of(client: &Client, consumer: Consumer) -> Result<Self, Failure> {
+impl ConsumerBacklog {
+    async fn of(client: &Client, consumer: Consumer) -> Result<Self, CliError> {
         let settings = consumer.settings.unwrap_or_default();
         let mut next = consumer.status.unwrap_or_default().position + 1;
         let mut next_of = BTreeMap::new();
@@ -233,8 +237,8 @@ impl Backlog {
     }
 }
 
-/// The lines before the question.
-pub(super) fn describe(matches: Option<&Matches>, erasure: &Erasure) -> String {
+/// The lines before the confirmation prompt.
+pub(super) fn describe(matches: Option<&ErasureMatches>, erasure: &Erasure) -> String {
     let Some(matches) = matches else {
         return format!(
             "The selection may match operations from {} to {}.",
@@ -243,10 +247,10 @@ pub(super) fn describe(matches: Option<&Matches>, erasure: &Erasure) -> String {
     };
     match (matches.operations, matches.already_erased) {
         (0, 0) => return "The selection matches nothing: 0 operations.".to_owned(),
-        (0, stubs) => {
+        (0, tombstones) => {
             return format!(
                 "The selection matches only {} whose data are erased already.",
-                count(stubs, "operation")
+                count(tombstones, "operation")
             );
         }
         _ => {}

@@ -3,8 +3,8 @@
 mod archive;
 mod matches;
 mod plan;
+mod poller;
 mod status;
-mod waiting;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,18 +15,18 @@ use raftlog_replicate_log::erasure::Erasure;
 use serde::Serialize;
 
 use crate::{
-    archives::{BucketArgs, print_warning},
-    common::Common,
+    archives::{BucketFlags, print_warning},
+    common::CommandContext,
     confirmation,
-    failure::Failure,
+    failure::CliError,
     flags::{duration, past_time, subject},
-    output::{Format, Output},
+    output::{BufferedStdout, OutputFormat},
     wildcards,
 };
-use archive::Archive;
-use matches::Matches;
+use archive::ArchiveErasureChecker;
+use matches::ErasureMatches;
 use plan::ErasurePlan;
-use status::{State, Status};
+use status::{CopyErasureState, ErasureStatusView};
 
 /// Time limit for each call, unless `--timeout` is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ pub(crate) struct EraseArgs {
     #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: BucketFlags,
     #[command(subcommand)]
     command: Option<EraseCommand>,
 }
@@ -104,7 +104,7 @@ impl EraseArgs {
 }
 
 #[derive(Serialize)]
-struct Outcome {
+struct EraseReport {
     dry_run: bool,
     /// The index of the `$erase` operation, if one was appended; of the last, if there are several.
     index: Option<u64>,
@@ -114,14 +114,14 @@ struct Outcome {
     old_imports: Option<u64>,
     /// Absent if the operations could not be read.
     #[serde(flatten)]
-    matches: Option<Matches>,
+    matches: Option<ErasureMatches>,
     /// The result of `--wait`.
-    status: Option<Status>,
+    status: Option<ErasureStatusView>,
 }
 
-pub(crate) async fn run(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &EraseArgs) -> Result<(), CliError> {
     match arguments.command {
-        Some(_) if arguments.request() != EraseRequest::default() => Err(Failure::usage(
+        Some(_) if arguments.request() != EraseRequest::default() => Err(CliError::usage(
             "status takes no selection: leave it out, or give the index of an erasure after 'status'",
         )),
         Some(EraseCommand::Status { erasure }) => status::run(common, arguments, erasure).await,
@@ -129,13 +129,13 @@ pub(crate) async fn run(common: &Common, arguments: &EraseArgs) -> Result<(), Fa
     }
 }
 
-async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
+async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), CliError> {
     let selection = Erasure::requested(&EraseRequest {
         through: u64::MAX,
         ..arguments.request()
     })
-    .map_err(Failure::usage)?;
-    let client = common.client_within(arguments.call_timeout())?;
+    .map_err(CliError::usage)?;
+    let client = common.client_with_timeout(arguments.call_timeout())?;
     let range = client
         .erase(EraseRequest {
             dry_run: true,
@@ -147,21 +147,21 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
         through: range.through,
         ..selection
     };
-    let archive = Archive::open(common, arguments).await?;
+    let archive = ArchiveErasureChecker::open(common, arguments).await?;
     let plan = ErasurePlan::new(common, &client, arguments, erasure).await?;
     let erasure = plan.span.clone();
-    let counting = Matches::count(common, &client, &erasure, arguments.call_timeout(), |index| {
+    let counting = ErasureMatches::count(common, &client, &erasure, arguments.call_timeout(), |index| {
         plan.erases(index)
     });
     let matches = match counting.await {
         Ok(matches) => Some(matches),
-        Err(Failure::Exit { message, .. }) if !arguments.dry_run => {
+        Err(CliError::Exit { message, .. }) if !arguments.dry_run => {
             print_warning(&format!("cannot count the operations: {message}"));
             None
         }
         Err(failure) => return Err(failure),
     };
-    let mut outcome = Outcome {
+    let mut outcome = EraseReport {
         dry_run: arguments.dry_run,
         index: None,
         through: erasure.through,
@@ -169,17 +169,17 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
         matches,
         status: None,
     };
-    tell(
+    print_notice(
         common.output,
         &matches::describe(outcome.matches.as_ref(), &erasure),
     );
     if erasure.from == 0 {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
-    // Stubs are erased again, because after a recovery or a restore, other copies may have their data.
+    // Tombstones are erased again, because after a recovery or a restore, other copies may have their data.
     if !arguments.dry_run && erasure.from > 0 {
         if !arguments.yes {
-            confirmation::ask(common.output, "nothing was erased", || {
+            confirmation::prompt(common.output, "nothing was erased", || {
                 eprintln!(
                     "Their data and headers will be erased. Only a restore of the whole cluster from its archive can undo that."
                 );
@@ -194,37 +194,40 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
             archive.wait_for(last, arguments.timeout).await?;
         }
         let index = plan.commit(&client).await?;
-        tell(
+        print_notice(
             common.output,
             &format!("Erasure {index} is committed: reads return stubs from now on."),
         );
         outcome.index = Some(index);
         if let Some(archive) = &archive {
             let status = archive.status(index).await;
-            if status.state == State::Blocked {
+            if status.state == CopyErasureState::Blocked {
                 print_warning(&format!("in {}, {}", status.url, status.message));
             }
         }
     }
     if arguments.wait && outcome.index.is_some() {
-        let status = Status::wait(&client, None, outcome.index, arguments.timeout).await;
+        let status = ErasureStatusView::wait(&client, None, outcome.index, arguments.timeout).await;
         let note = "the erasure is committed, and continues: see 'raftctl erase status'";
         outcome.status = Some(status.map_err(|failure| failure.with_note(note))?);
     }
     let raw = || outcome.index.unwrap_or(0).to_string();
-    Output::stdout().result(common.output, &outcome, || outcome.text(), raw)?;
-    outcome.status.as_ref().map_or(Ok(()), Status::verdict)
+    BufferedStdout::stdout().result(common.output, &outcome, || outcome.text(), raw)?;
+    outcome
+        .status
+        .as_ref()
+        .map_or(Ok(()), ErasureStatusView::exit_result)
 }
 
 /// Prints a line for people at once. It ignores errors, because a closed pipe must not end the command early as a success.
-fn tell(format: Format, line: &str) {
-    if format == Format::Table {
-        let mut output = Output::stdout();
+fn print_notice(format: OutputFormat, line: &str) {
+    if format == OutputFormat::Table {
+        let mut output = BufferedStdout::stdout();
         let _ = output.line(line).and_then(|()| output.flush());
     }
 }
 
-impl Outcome {
+impl EraseReport {
     fn text(&self) -> String {
         match (self.index, &self.status) {
             (None, _) => "Nothing was erased.".to_owned(),

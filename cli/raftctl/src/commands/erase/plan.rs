@@ -8,33 +8,33 @@ use raftlog_proto::v1::{EraseRequest, LoggedOperation};
 use raftlog_replicate_log::erasure::Erasure;
 
 use super::{EraseArgs, matches};
-use crate::{archives::print_warning, common::Common, failure::Failure, original_time, text::count};
+use crate::{archives::print_warning, common::CommandContext, failure::CliError, original_time, text::count};
 
 /// A run erases at most this many operations by index, which takes a tenth of the erasures that may be pending.
 const INDEXES_MAX: usize = 1_000_000;
 
 /// The selected operations that are old enough only by their original time.
 #[derive(Default)]
-pub(super) struct OldImports {
+pub(super) struct OldImportedOperations {
     operations: u64,
-    /// An erasure may end at this one of them, because no selected operation before it has to stay. 0 if there is none.
+    /// An erasure of a range may end at this old import, because no selected operation before it has to stay. 0 if there is none.
     through: u64,
     /// The later ones, which are among operations that have to stay.
     indexes: BTreeSet<u64>,
     /// There are more of those than one run erases.
     has_more: bool,
-    /// The time was over before all operations were counted.
-    is_cut_short: bool,
+    /// The time limit passed before all operations were counted.
+    has_timed_out: bool,
 }
 
-impl OldImports {
+impl OldImportedOperations {
     /// Reads the selected operations after the end of `erasure`. Without `--original-time`, it only counts.
     async fn find(
-        common: &Common,
+        common: &CommandContext,
         client: &Client,
         arguments: &EraseArgs,
         erasure: &Erasure,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         let mut found = Self::default();
         let mut request = EraseRequest {
             dry_run: true,
@@ -68,7 +68,7 @@ impl OldImports {
         if !arguments.original_time {
             // A warning must not keep a daily job from erasing.
             let counted = tokio::time::timeout(arguments.call_timeout(), counting).await;
-            found.is_cut_short = counted.ok().transpose()?.is_none();
+            found.has_timed_out = counted.ok().transpose()?.is_none();
             return Ok(found);
         }
         if counting.await? > later.from {
@@ -106,19 +106,19 @@ pub(super) struct ErasurePlan {
     /// The number of operations that are old enough only by their original time; `None` if they could not be read.
     pub(super) old_imports: Option<u64>,
     range: Option<EraseRequest>,
-    imports: OldImports,
+    imports: OldImportedOperations,
 }
 
 impl ErasurePlan {
     /// Extends the range that the cluster has found by the old imports, or warns that they stay.
     pub(super) async fn new(
-        common: &Common,
+        common: &CommandContext,
         client: &Client,
         arguments: &EraseArgs,
         mut span: Erasure,
-    ) -> Result<Self, Failure> {
-        let imports = match Box::pin(OldImports::find(common, client, arguments, &span)).await {
-            Err(Failure::Exit { message, .. }) if !arguments.original_time => {
+    ) -> Result<Self, CliError> {
+        let imports = match Box::pin(OldImportedOperations::find(common, client, arguments, &span)).await {
+            Err(CliError::Exit { message, .. }) if !arguments.original_time => {
                 print_warning(&format!(
                     "cannot check whether --before leaves imported operations with an earlier original-time: {message}"
                 ));
@@ -128,7 +128,7 @@ impl ErasurePlan {
         };
         let old_imports = imports
             .as_ref()
-            .filter(|imports| !imports.is_cut_short)
+            .filter(|imports| !imports.has_timed_out)
             .map(|imports| imports.operations);
         let imports = imports.unwrap_or_default();
         if imports.operations > 0 && !arguments.original_time {
@@ -137,7 +137,7 @@ impl ErasurePlan {
                 count(imports.operations, "imported operation")
             ));
         }
-        if imports.is_cut_short {
+        if imports.has_timed_out {
             print_warning(
                 "not all newer operations were checked for an earlier original-time: if any were imported, add --original-time",
             );
@@ -170,7 +170,7 @@ impl ErasurePlan {
     }
 
     /// Appends the erasures, and returns the index of the last.
-    pub(super) async fn commit(&self, client: &Client) -> Result<u64, Failure> {
+    pub(super) async fn commit(&self, client: &Client) -> Result<u64, CliError> {
         const REPEAT: &str = "a part of the operations is erased: run the command again for the rest";
         let indexes: Vec<u64> = self.imports.indexes.iter().copied().collect();
         let by_index = indexes.chunks(ERASURE_ENTRIES_MAX).map(|indexes| EraseRequest {
@@ -181,12 +181,12 @@ impl ErasurePlan {
         let mut last = 0;
         for request in self.range.clone().into_iter().chain(by_index) {
             last = match client.erase(request).await {
-                Err(error) if last > 0 => return Err(Failure::failed(error).with_note(REPEAT)),
+                Err(error) if last > 0 => return Err(CliError::failed(error).with_note(REPEAT)),
                 response => response?.index,
             };
         }
         if self.imports.has_more {
-            return Err(Failure::failed(format!(
+            return Err(CliError::failed(format!(
                 "one run erases at most {INDEXES_MAX} single operations, so only {REPEAT}"
             )));
         }

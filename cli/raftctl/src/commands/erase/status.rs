@@ -7,13 +7,13 @@ use raftlog_client::Client;
 use raftlog_proto::v1::{ErasureState, GetErasureRequest, MemberErasure};
 use serde::Serialize;
 
-use super::{Archive, EraseArgs, waiting::Waiting};
-use crate::{common::Common, failure::Failure, output::Output, text::printable};
+use super::{ArchiveErasureChecker, EraseArgs, poller::ErasurePoller};
+use crate::{common::CommandContext, failure::CliError, output::BufferedStdout, text::printable};
 
 /// The state of one copy.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(super) enum CopyErasureState {
     Unknown,
     Pending,
     /// A person has to act.
@@ -21,7 +21,7 @@ pub(super) enum State {
     Done,
 }
 
-impl fmt::Display for State {
+impl fmt::Display for CopyErasureState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
@@ -60,37 +60,37 @@ impl UncheckedCopy {
 }
 
 #[derive(Serialize)]
-pub(super) struct Status {
+pub(super) struct ErasureStatusView {
     /// The erasure; 0 if the log has none.
     index: u64,
     done: bool,
-    members: Vec<MemberStatus>,
-    archive: Option<ArchiveStatus>,
+    members: Vec<MemberErasureView>,
+    archive: Option<ArchiveErasureView>,
     not_checked: Vec<UncheckedCopy>,
 }
 
 #[derive(Serialize)]
-struct MemberStatus {
+struct MemberErasureView {
     node: u32,
-    state: State,
+    state: CopyErasureState,
     erased_through: u64,
     message: String,
 }
 
 #[derive(Serialize)]
-pub(super) struct ArchiveStatus {
+pub(super) struct ArchiveErasureView {
     pub(super) url: String,
-    pub(super) state: State,
+    pub(super) state: CopyErasureState,
     pub(super) message: String,
 }
 
-impl From<MemberErasure> for MemberStatus {
+impl From<MemberErasure> for MemberErasureView {
     fn from(member: MemberErasure) -> Self {
         let state = match member.state() {
-            ErasureState::Unspecified => State::Unknown,
-            ErasureState::Pending => State::Pending,
-            ErasureState::Blocked => State::Blocked,
-            ErasureState::Done => State::Done,
+            ErasureState::Unspecified => CopyErasureState::Unknown,
+            ErasureState::Pending => CopyErasureState::Pending,
+            ErasureState::Blocked => CopyErasureState::Blocked,
+            ErasureState::Done => CopyErasureState::Done,
         };
         Self {
             node: member.node,
@@ -101,49 +101,57 @@ impl From<MemberErasure> for MemberStatus {
     }
 }
 
-pub(super) async fn run(common: &Common, arguments: &EraseArgs, index: Option<u64>) -> Result<(), Failure> {
-    let client = common.client_within(arguments.call_timeout())?;
-    let archive = Archive::open(common, arguments).await?;
+pub(super) async fn run(
+    common: &CommandContext,
+    arguments: &EraseArgs,
+    index: Option<u64>,
+) -> Result<(), CliError> {
+    let client = common.client_with_timeout(arguments.call_timeout())?;
+    let archive = ArchiveErasureChecker::open(common, arguments).await?;
     let status = if arguments.wait {
-        Status::wait(&client, archive.as_ref(), index, arguments.timeout).await?
+        ErasureStatusView::wait(&client, archive.as_ref(), index, arguments.timeout).await?
     } else {
         let request = GetErasureRequest {
             index: index.unwrap_or(0),
             hurry: false,
         };
-        Status::check(&client, archive.as_ref(), request).await?
+        ErasureStatusView::check(&client, archive.as_ref(), request).await?
     };
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &status,
         || status.text(),
         || status.done.to_string(),
     )?;
-    status.verdict()
+    status.exit_result()
 }
 
-impl Status {
+impl ErasureStatusView {
     async fn check(
         client: &Client,
-        archive: Option<&Archive>,
+        archive: Option<&ArchiveErasureChecker>,
         request: GetErasureRequest,
-    ) -> Result<Self, Failure> {
-        let answer = client.get_erasure(request).await?;
+    ) -> Result<Self, CliError> {
+        let response = client.get_erasure(request).await?;
         let mut status = Self {
-            index: answer.index,
-            done: answer.done,
-            members: answer.members.into_iter().map(MemberStatus::from).collect(),
+            index: response.index,
+            done: response.done,
+            members: response
+                .members
+                .into_iter()
+                .map(MemberErasureView::from)
+                .collect(),
             archive: None,
             not_checked: vec![UncheckedCopy::RemovedMembers],
         };
-        match archive.filter(|_| answer.index > 0) {
+        match archive.filter(|_| response.index > 0) {
             Some(archive) => {
                 status.not_checked.push(UncheckedCopy::OldVersions);
                 if archive.soft_deletes_by_default {
                     status.not_checked.push(UncheckedCopy::SoftDeleted);
                 }
-                let archive = archive.status(answer.index).await;
-                status.done &= archive.state == State::Done;
+                let archive = archive.status(response.index).await;
+                status.done &= archive.state == CopyErasureState::Done;
                 status.archive = Some(archive);
             }
             None => status.not_checked.push(UncheckedCopy::Archive),
@@ -157,11 +165,11 @@ impl Status {
     /// Hurries the members, and waits until each copy is done or blocked, or the time is up. Later erasures do not prolong that.
     pub(super) async fn wait(
         client: &Client,
-        archive: Option<&Archive>,
+        archive: Option<&ArchiveErasureChecker>,
         index: Option<u64>,
         limit: Option<Duration>,
-    ) -> Result<Self, Failure> {
-        let mut waiting = Waiting::up_to(limit.unwrap_or(Duration::MAX));
+    ) -> Result<Self, CliError> {
+        let mut waiting = ErasurePoller::up_to(limit.unwrap_or(Duration::MAX));
         let mut request = GetErasureRequest {
             index: index.unwrap_or(0),
             hurry: true,
@@ -171,7 +179,7 @@ impl Status {
             request.index = status.index;
             let awaited = status
                 .copies()
-                .find(|(state, _)| matches!(state, State::Unknown | State::Pending));
+                .find(|(state, _)| matches!(state, CopyErasureState::Unknown | CopyErasureState::Pending));
             let Some((_, line)) = awaited else {
                 return Ok(status);
             };
@@ -182,7 +190,7 @@ impl Status {
     }
 
     /// Each copy that was checked, with a line about it.
-    fn copies(&self) -> impl Iterator<Item = (State, String)> {
+    fn copies(&self) -> impl Iterator<Item = (CopyErasureState, String)> {
         let members = self
             .members
             .iter()
@@ -192,7 +200,7 @@ impl Status {
             .iter()
             .map(|it| (format!("archive {}", it.url), it.state, &it.message));
         members.chain(archive).map(|(name, state, message)| match state {
-            State::Done => (state, format!("{name}: {state}")),
+            CopyErasureState::Done => (state, format!("{name}: {state}")),
             _ => (
                 state,
                 format!("{name}: {state}, {}", printable(message.as_bytes())),
@@ -217,10 +225,10 @@ impl Status {
         lines.join("\n")
     }
 
-    pub(super) fn verdict(&self) -> Result<(), Failure> {
-        match self.copies().find(|(state, _)| *state != State::Done) {
+    pub(super) fn exit_result(&self) -> Result<(), CliError> {
+        match self.copies().find(|(state, _)| *state != CopyErasureState::Done) {
             None => Ok(()),
-            Some((_, line)) => Err(Failure::failed(format!(
+            Some((_, line)) => Err(CliError::failed(format!(
                 "erasure {} is not done in {line}",
                 self.index
             ))),

@@ -13,15 +13,15 @@ use tokio::task::JoinSet;
 
 use crate::{
     advice,
-    attributes::Attributes,
-    common::Common,
+    attributes::OperationAttributesView,
+    common::CommandContext,
     consumers,
-    failure::Failure,
+    failure::CliError,
     flags::{self, duration},
-    location::{Location, dead_letters, locate},
-    output::Output,
+    location::{OperationLocation, dead_letters, locate},
+    output::BufferedStdout,
     parking, replicators,
-    survey::Survey,
+    status_collector::ClusterStatusCollector,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -41,13 +41,13 @@ pub(crate) struct ExplainArgs {
 }
 
 #[derive(Debug, Serialize)]
-struct Explanation {
+struct ClusterExplanation {
     /// The good state, if nothing is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<String>,
     /// The operation that was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<Location>,
+    operation: Option<OperationLocation>,
     findings: Vec<Finding>,
     /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
@@ -60,28 +60,36 @@ const NOT_ABOUT_CONSUMERS: &str =
     "That does not say whether a consumer has finished it: see `raftctl explain --subject SUBJECT`.";
 
 /// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
-pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), Failure> {
-    let nodes = Survey::new(common, arguments.timeout)?.nodes().await;
+pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Result<(), CliError> {
+    let nodes = ClusterStatusCollector::new(common, arguments.timeout)?
+        .nodes()
+        .await;
     if let Some(subject) = &arguments.subject {
         return Box::pin(subject::run(common, &nodes, subject, arguments.timeout)).await;
     }
-    let situation = Situation::new(&nodes);
-    let consumers = consumers::check(common, &nodes, consumers::Wanted::All, arguments.timeout).await;
+    let health = Situation::new(&nodes);
+    let consumers = consumers::check(
+        common,
+        &nodes,
+        consumers::ConsumerSelection::All,
+        arguments.timeout,
+    )
+    .await;
     let operation = match arguments.index {
         None => None,
         Some(index) => {
             let (logs, attributes) = read(common, &nodes, index, arguments.timeout).await?;
-            // After the statuses: an operation that they show as skipped has its letter by now.
+            // Read after the statuses: an operation that they show as skipped has its dead letter by now.
             let letters = match &arguments.dead_letters {
                 Some(directory) => dead_letters::find(directory, index)?,
                 None => None,
             };
-            let mut location = locate(index, &situation, &logs, letters);
+            let mut location = locate(index, &health, &logs, letters);
             location.attributes = attributes;
-            // Without an answer of a replicator, the user may lack the permission.
-            if !logs.is_empty() && location.is_in_doubt(&situation) {
-                let listing = parking::find(common, &situation, vec![index], arguments.timeout).await;
-                location.add_listing(&listing, &situation);
+            // Without a response of a replicator, the user may lack the permission.
+            if !logs.is_empty() && location.is_in_doubt(&health) {
+                let listing = parking::find(common, &health, vec![index], arguments.timeout).await;
+                location.add_listing(&listing, &health);
             }
             if consumers.checked().is_some_and(|all| !all.is_empty()) && location.state.is_committed() {
                 location.text = format!("{} {NOT_ABOUT_CONSUMERS}", location.text);
@@ -89,16 +97,16 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
             Some(location)
         }
     };
-    let findings = [findings(&situation, advice::IN_FINDINGS), consumers.findings()].concat();
-    let summary = findings.is_empty().then(|| situation.summary());
-    let explanation = Explanation {
+    let findings = [findings(&health, advice::IN_FINDINGS), consumers.findings()].concat();
+    let summary = findings.is_empty().then(|| health.summary());
+    let explanation = ClusterExplanation {
         summary,
         operation,
         findings,
-        notes: notes(&situation).into_iter().chain(consumers.note()).collect(),
+        notes: notes(&health).into_iter().chain(consumers.note()).collect(),
         consumers,
     };
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &explanation,
         || render(&explanation),
@@ -106,25 +114,25 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
     )?;
     match problem(&explanation) {
         None => Ok(()),
-        Some(problem) => Err(Failure::failed(problem)),
+        Some(problem) => Err(CliError::failed(problem)),
     }
 }
 
-/// The logs of the replicators that answer, and the attributes of the operation if one of them has it.
+/// The logs of the replicators that respond, and the attributes of the operation if one of them has it.
 async fn read(
-    common: &Common,
+    common: &CommandContext,
     nodes: &[Observation],
     index: u64,
     timeout: Duration,
-) -> Result<(Vec<GetLogStatusResponse>, Option<Attributes>), Failure> {
+) -> Result<(Vec<GetLogStatusResponse>, Option<OperationAttributesView>), CliError> {
     let named = nodes.iter().filter_map(|node| {
         let address = member::replicator_address(node.status.as_ref()?);
         Endpoint::parse(address).ok()
     });
     let replicators = match &common.replicators {
         Some(given) => given.to_vec(),
-        // `kubectl raft` gives them if the user may read them.
-        None if common.origin == crate::common::Origin::Forwarded => Vec::new(),
+        // `kubectl raft` passes the replicators if the user may read from them.
+        None if common.origin == crate::common::EndpointOrigin::Forwarded => Vec::new(),
         None => named.collect(),
     };
     if replicators.is_empty() {
@@ -145,7 +153,7 @@ async fn read(
         None => None,
     };
     let logs = logs.into_iter().map(|(_, status)| status).collect();
-    Ok((logs, operation.as_ref().map(Attributes::of)))
+    Ok((logs, operation.as_ref().map(OperationAttributesView::of)))
 }
 
 async fn statuses(
@@ -164,9 +172,13 @@ async fn statuses(
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-fn render(explanation: &Explanation) -> String {
+fn render(explanation: &ClusterExplanation) -> String {
     let operation = explanation.operation.iter().map(|location| {
-        match location.attributes.as_ref().and_then(Attributes::describe) {
+        match location
+            .attributes
+            .as_ref()
+            .and_then(OperationAttributesView::describe)
+        {
             Some(attributes) => format!("{}\n  It has {attributes}.", location.text),
             None => location.text.clone(),
         }
@@ -182,7 +194,7 @@ fn render(explanation: &Explanation) -> String {
 }
 
 /// The names of the problems, or the state of the operation.
-fn raw(explanation: &Explanation) -> String {
+fn raw(explanation: &ClusterExplanation) -> String {
     let operation = explanation
         .operation
         .iter()
@@ -195,10 +207,10 @@ fn raw(explanation: &Explanation) -> String {
 }
 
 /// The error of the command, if anything is wrong.
-fn problem(explanation: &Explanation) -> Option<String> {
+fn problem(explanation: &ClusterExplanation) -> Option<String> {
     let Some(first) = explanation.findings.first() else {
         let location = explanation.operation.as_ref()?;
-        return location.state.is_wrong().then(|| location.text.clone());
+        return location.state.is_problem().then(|| location.text.clone());
     };
     let others = match explanation.findings.len() {
         0 | 1 => String::new(),

@@ -9,14 +9,14 @@ use serde::Serialize;
 
 use crate::{
     advice,
-    attributes::Attributes,
-    common::Common,
-    consumers::{self, Wanted},
-    failure::Failure,
-    kept::of_kept,
-    output::Output,
+    attributes::OperationAttributesView,
+    common::CommandContext,
+    consumers::{self, ConsumerSelection},
+    failure::CliError,
+    output::BufferedStdout,
     replicators,
-    subject_progress::Progress,
+    retained::read_retained,
+    subject_progress::SubjectProgressReport,
     text::{printable, quote},
 };
 
@@ -24,75 +24,75 @@ const NO_CONSUMER: &str = "No consumer that you may view has this subject in its
                            consumers, and `raftctl consumer show NAME` the filter of one.";
 
 #[derive(Serialize)]
-struct Explanation<'a> {
+struct SubjectExplanation<'a> {
     subject: &'a str,
     /// `None` if the log could not be read.
-    operations: Option<Operations>,
+    operations: Option<SubjectLogView>,
     /// `None` if they were not checked.
-    consumers: Option<Vec<Report<'a>>>,
-    /// The problems of the cluster. Those of consumers count only as causes, if they hold up this subject.
+    consumers: Option<Vec<SubjectConsumerReport<'a>>>,
+    /// The problems of the cluster. Those of consumers count only as causes, if they block this subject.
     findings: Vec<Finding>,
     /// Lines that say what was not checked.
     notes: Vec<String>,
 }
 
 #[derive(Serialize)]
-struct Operations {
-    last: Option<Operation>,
+struct SubjectLogView {
+    last: Option<LastOperationView>,
     /// The first index that is kept, if the search has ended there.
     kept_from: Option<u64>,
 }
 
 #[derive(Serialize)]
-struct Operation {
+struct LastOperationView {
     index: u64,
     #[serde(flatten)]
-    attributes: Attributes,
+    attributes: OperationAttributesView,
 }
 
 /// The object of the HTTP API, and what follows from it.
 #[derive(Serialize)]
-struct Report<'a> {
+struct SubjectConsumerReport<'a> {
     #[serde(flatten)]
     consumer: ConsumerJson<'a>,
     #[serde(flatten)]
-    progress: Progress,
+    progress: SubjectProgressReport,
 }
 
-/// Fails if the subject is held up, if the cluster has a problem, or if a part of the answer is missing.
+/// Fails if the subject is blocked, if the cluster has a problem, or if a part of the response is missing.
 pub(super) async fn run(
-    common: &Common,
+    common: &CommandContext,
     nodes: &[Observation],
     subject: &str,
     timeout: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut notes = Vec::new();
     // The log is read first, so that a consumer which is done has also done the operation that is shown.
     let operations = match operations(common, subject, timeout).await {
         Ok(operations) => Some(operations),
-        Err(Failure::Exit { message, .. }) => {
+        Err(CliError::Exit { message, .. }) => {
             notes.push(format!("Operations were not checked: {message}"));
             None
         }
-        Err(closed @ Failure::OutputClosed) => return Err(closed),
+        Err(closed @ CliError::OutputClosed) => return Err(closed),
     };
-    let view = consumers::check(common, nodes, Wanted::OfSubject(subject), timeout).await;
+    let view = consumers::check(common, nodes, ConsumerSelection::OfSubject(subject), timeout).await;
     notes.extend(view.note());
     let consumers = view.checked().map(|all| {
-        let reports = all.iter().map(|observed| Report {
+        let reports = all.iter().map(|observed| SubjectConsumerReport {
             consumer: ConsumerJson(&observed.consumer),
-            progress: Progress::of(observed, subject),
+            progress: SubjectProgressReport::of(observed, subject),
         });
         reports.collect()
     });
-    let explanation = Explanation {
+    let explanation = SubjectExplanation {
         subject,
         operations,
         consumers,
         findings: findings(&Situation::new(nodes), advice::IN_FINDINGS),
         notes,
     };
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &explanation,
         || explanation.render(),
@@ -100,14 +100,18 @@ pub(super) async fn run(
     )?;
     match explanation.problem() {
         None => Ok(()),
-        Some(problem) => Err(Failure::failed(problem)),
+        Some(problem) => Err(CliError::failed(problem)),
     }
 }
 
-async fn operations(common: &Common, subject: &str, timeout: Duration) -> Result<Operations, Failure> {
-    // A refused call would be a line in the audit log.
+async fn operations(
+    common: &CommandContext,
+    subject: &str,
+    timeout: Duration,
+) -> Result<SubjectLogView, CliError> {
+    // A rejected call would be a line in the audit log.
     if common.lacks_read {
-        return Err(Failure::failed("that needs the permission read"));
+        return Err(CliError::failed("that needs the permission read"));
     }
     let options = Options {
         timeout,
@@ -120,23 +124,23 @@ async fn operations(common: &Common, subject: &str, timeout: Duration) -> Result
         let selection = Selection::new().subject(subject).from_index(from).last(1);
         log.read_selected(selection).collect()
     };
-    let (mut found, kept_from) = of_kept(1, read).await?;
-    let last = found.operations.pop().map(|operation| Operation {
+    let (mut found, kept_from) = read_retained(1, read).await?;
+    let last = found.operations.pop().map(|operation| LastOperationView {
         index: operation.index,
-        attributes: Attributes::of(&operation),
+        attributes: OperationAttributesView::of(&operation),
     });
-    Ok(Operations { last, kept_from })
+    Ok(SubjectLogView { last, kept_from })
 }
 
-impl Explanation<'_> {
-    fn reports(&self) -> &[Report<'_>] {
+impl SubjectExplanation<'_> {
+    fn reports(&self) -> &[SubjectConsumerReport<'_>] {
         self.consumers.as_deref().unwrap_or_default()
     }
 
     fn render(&self) -> String {
         let mut paragraphs = Vec::new();
         paragraphs.extend(self.operations.as_ref().map(|found| found.render(self.subject)));
-        paragraphs.extend(self.reports().iter().map(Report::render));
+        paragraphs.extend(self.reports().iter().map(SubjectConsumerReport::render));
         if self.consumers.as_ref().is_some_and(Vec::is_empty) {
             paragraphs.push(NO_CONSUMER.to_owned());
         }
@@ -147,7 +151,9 @@ impl Explanation<'_> {
 
     /// The name and the state of each consumer.
     fn raw(&self) -> String {
-        let line = |report: &Report<'_>| format!("{} {}\n", report.consumer.0.name, report.progress.state);
+        let line = |report: &SubjectConsumerReport<'_>| {
+            format!("{} {}\n", report.consumer.0.name, report.progress.state)
+        };
         self.reports().iter().map(line).collect()
     }
 
@@ -163,7 +169,7 @@ impl Explanation<'_> {
     }
 }
 
-impl Operations {
+impl SubjectLogView {
     fn render(&self, subject: &str) -> String {
         let subject = quote(subject.as_bytes());
         match (&self.last, self.kept_from) {
@@ -184,9 +190,9 @@ impl Operations {
     }
 }
 
-impl Report<'_> {
+impl SubjectConsumerReport<'_> {
     fn render(&self) -> String {
-        let Progress {
+        let SubjectProgressReport {
             state,
             summary,
             error,

@@ -6,8 +6,8 @@ use raftlog_client::LoggedOperation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    fingerprint::{FIRST_ID_ORIGIN, Fingerprint, IMPORT_ID},
-    operation::{Mark, Operation},
+    fingerprint::{FIRST_ID_ORIGIN, IMPORT_ID, ImportFingerprint},
+    operation::{ImportMarkHeader, ImportOperation},
 };
 use crate::original_time::ORIGINAL_TIME;
 
@@ -15,47 +15,47 @@ use crate::original_time::ORIGINAL_TIME;
 pub(super) const CANDIDATES_MAX: usize = 4_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum CandidateKind {
+pub(super) enum DuplicateCandidateKind {
     /// It has a header that an import adds.
     Copy,
     /// An original, or a copy that had no room for that header.
     Unmarked,
     #[default]
-    Stub,
+    Tombstone,
 }
 
 /// An operation of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Candidate {
+pub(super) struct DuplicateCandidate {
     pub(super) index: u64,
     pub(super) time_micros: u64,
     pub(super) submitter_hash: u64,
-    pub(super) kind: CandidateKind,
+    pub(super) kind: DuplicateCandidateKind,
 }
 
 /// A fingerprint and an index.
-type Key = (Fingerprint, u64);
+type CandidatePoolKey = (ImportFingerprint, u64);
 
 #[derive(Default)]
-pub(super) struct CandidatePool {
-    unclaimed: BTreeMap<Key, Candidate>,
+pub(super) struct DuplicateCandidatePool {
+    unclaimed: BTreeMap<CandidatePoolKey, DuplicateCandidate>,
     /// The origins of the lines whose candidates may have been evicted.
     evicted: Option<RangeInclusive<u64>>,
 }
 
-impl CandidatePool {
+impl DuplicateCandidatePool {
     pub(super) fn add(&mut self, logged: &LoggedOperation) {
         let mut fingerprint =
-            Fingerprint::new(&logged.subject, &logged.headers, &logged.data, logged.time_micros);
+            ImportFingerprint::new(&logged.subject, &logged.headers, &logged.data, logged.time_micros);
         let kind = if logged.erased {
-            fingerprint = fingerprint.stub();
-            CandidateKind::Stub
+            fingerprint = fingerprint.tombstone();
+            DuplicateCandidateKind::Tombstone
         } else if logged.headers.contains_key(ORIGINAL_TIME) || logged.headers.contains_key(IMPORT_ID) {
-            CandidateKind::Copy
+            DuplicateCandidateKind::Copy
         } else {
-            CandidateKind::Unmarked
+            DuplicateCandidateKind::Unmarked
         };
-        let candidate = Candidate {
+        let candidate = DuplicateCandidate {
             index: logged.index,
             time_micros: logged.time_micros,
             submitter_hash: xxh3_64(logged.submitter.as_bytes()),
@@ -65,63 +65,67 @@ impl CandidatePool {
     }
 
     /// Claims the original of an operation, or a copy of it.
-    pub(super) fn claim_equal(&mut self, wanted: &Operation) -> Option<Candidate> {
+    pub(super) fn claim_equal(&mut self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
         let fingerprint = wanted.fingerprint;
-        let may_lack_mark = wanted.mark == Mark::NoRoom || wanted.excess_mark().is_some();
+        let may_lack_mark = wanted.mark == ImportMarkHeader::NoRoom || wanted.excess_mark().is_some();
         let mut found = self.between(fingerprint, fingerprint).next();
         if found.is_none() && (wanted.has_id || may_lack_mark) {
             let mut equal = self.between(fingerprint.at(0), fingerprint.at(u64::MAX));
-            found = equal.find(|(_, candidate)| wanted.has_id || candidate.kind == CandidateKind::Unmarked);
+            found = equal
+                .find(|(_, candidate)| wanted.has_id || candidate.kind == DuplicateCandidateKind::Unmarked);
         }
         self.unclaimed.remove(&found?.0)
     }
 
-    /// Claims the stub of the operation that a line was exported from. A stub keeps subject and time.
-    pub(super) fn claim_erased_original(&mut self, wanted: &Operation) -> Option<Candidate> {
+    /// Claims the tombstone of the operation that a line was exported from. A tombstone keeps subject and time.
+    pub(super) fn claim_erased_original(&mut self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
         let times = wanted.time_micros.into_iter().chain([wanted.fingerprint.origin]);
-        let mut stubs = times.map(|time| wanted.fingerprint.stub().at(time));
-        let (key, _) = stubs.find_map(|stub| self.between(stub, stub).next())?;
+        let mut tombstones = times.map(|time| wanted.fingerprint.tombstone().at(time));
+        let (key, _) = tombstones.find_map(|tombstone| self.between(tombstone, tombstone).next())?;
         self.unclaimed.remove(&key)
     }
 
-    /// The stubs with an operation's subject, in the order of the log.
-    pub(super) fn stubs_after(
+    /// The tombstones with an operation's subject, in the order of the log.
+    pub(super) fn tombstones_after(
         &self,
-        wanted: &Operation,
-        after: Candidate,
-    ) -> impl Iterator<Item = Candidate> {
-        let stub = wanted.fingerprint.stub();
-        let keys = (stub.at(after.time_micros), after.index)..=(stub.at(u64::MAX), u64::MAX);
+        wanted: &ImportOperation,
+        after: DuplicateCandidate,
+    ) -> impl Iterator<Item = DuplicateCandidate> {
+        let tombstone = wanted.fingerprint.tombstone();
+        let keys = (tombstone.at(after.time_micros), after.index)..=(tombstone.at(u64::MAX), u64::MAX);
         self.unclaimed.range(keys).map(|(_, candidate)| *candidate)
     }
 
-    pub(super) fn first_stub(&self, wanted: &Operation) -> Option<Candidate> {
-        self.stubs_after(wanted, Candidate::default()).next()
+    pub(super) fn first_tombstone(&self, wanted: &ImportOperation) -> Option<DuplicateCandidate> {
+        self.tombstones_after(wanted, DuplicateCandidate::default())
+            .next()
     }
 
-    pub(super) fn claim_stub(&mut self, wanted: &Operation, stub: Candidate) {
-        self.unclaimed
-            .remove(&(wanted.fingerprint.stub().at(stub.time_micros), stub.index));
+    pub(super) fn claim_tombstone(&mut self, wanted: &ImportOperation, tombstone: DuplicateCandidate) {
+        self.unclaimed.remove(&(
+            wanted.fingerprint.tombstone().at(tombstone.time_micros),
+            tombstone.index,
+        ));
     }
 
     pub(super) fn has_subject(&self, subject: u64) -> bool {
-        let first = Fingerprint {
+        let first = ImportFingerprint {
             subject,
-            ..Fingerprint::default()
+            ..ImportFingerprint::default()
         };
         let next = self.unclaimed.range((first, 0)..).next();
         next.is_some_and(|((fingerprint, _), _)| fingerprint.subject == subject)
     }
 
     /// Whether a line without a time equals one that another input has had.
-    pub(super) fn has_lookalike(&self, wanted: &Operation) -> bool {
+    pub(super) fn has_lookalike(&self, wanted: &ImportOperation) -> bool {
         let fingerprint = wanted.fingerprint;
         let mut equal = self.between(fingerprint.at(FIRST_ID_ORIGIN), fingerprint.at(u64::MAX));
         wanted.time_micros.is_none() && equal.next().is_some()
     }
 
     /// Frees at least half of a full pool. An export ascends in time, so what is older than the wanted operation goes first.
-    pub(super) fn make_room(&mut self, wanted: &Operation, capacity: usize) {
+    pub(super) fn make_room(&mut self, wanted: &ImportOperation, capacity: usize) {
         if self.unclaimed.len() >= capacity {
             self.evict_before(wanted.fingerprint.origin);
             if self.unclaimed.len() > capacity / 2 {
@@ -130,7 +134,7 @@ impl CandidatePool {
         }
     }
 
-    pub(super) fn may_have_evicted(&self, wanted: &Operation) -> bool {
+    pub(super) fn may_have_evicted(&self, wanted: &ImportOperation) -> bool {
         self.evicted
             .as_ref()
             .is_some_and(|origins| origins.contains(&wanted.fingerprint.origin))
@@ -138,12 +142,12 @@ impl CandidatePool {
 
     fn evict_before(&mut self, end: u64) {
         self.unclaimed
-            .retain(|(Fingerprint { origin, .. }, _), candidate| {
+            .retain(|(ImportFingerprint { origin, .. }, _), candidate| {
                 if *origin >= end {
                     return true;
                 }
-                // A stub may be the copy of any earlier operation.
-                let first = if candidate.kind == CandidateKind::Stub {
+                // A tombstone may be the copy of any earlier operation.
+                let first = if candidate.kind == DuplicateCandidateKind::Tombstone {
                     0
                 } else {
                     *origin
@@ -154,7 +158,11 @@ impl CandidatePool {
             });
     }
 
-    fn between(&self, first: Fingerprint, last: Fingerprint) -> impl Iterator<Item = (Key, Candidate)> {
+    fn between(
+        &self,
+        first: ImportFingerprint,
+        last: ImportFingerprint,
+    ) -> impl Iterator<Item = (CandidatePoolKey, DuplicateCandidate)> {
         let found = self.unclaimed.range((first, 0)..=(last, u64::MAX));
         found.map(|(key, candidate)| (*key, *candidate))
     }
@@ -170,7 +178,7 @@ mod tests {
     #[test]
     fn original_and_copy_count_once_each_and_an_equal_operation_of_another_time_does_not() {
         let line = operation(1, 1, 1);
-        let mut pool = CandidatePool::default();
+        let mut pool = DuplicateCandidatePool::default();
         for index in [6, 7] {
             let mut unmarked = logged(&line, index);
             unmarked.headers.remove(ORIGINAL_TIME);
@@ -187,7 +195,7 @@ mod tests {
         sent.remove_excess_mark();
         let copy = logged(&sent, 8);
         assert_eq!(copy.headers.len(), FEW_HEADERS_MAX);
-        let mut pool = CandidatePool::default();
+        let mut pool = DuplicateCandidatePool::default();
         pool.add(&copy);
         assert!(pool.claim_equal(&operation(FEW_HEADERS_MAX, 1, 1)).is_some());
     }
@@ -197,7 +205,7 @@ mod tests {
         let old = operation(1, 1, 1);
         let mut new = operation(1, 1, 1);
         new.fingerprint.origin += 1;
-        let mut pool = CandidatePool::default();
+        let mut pool = DuplicateCandidatePool::default();
         pool.add(&logged(&old, 8));
         pool.make_room(&new, 1);
         assert_eq!(pool.claim_equal(&old), None);

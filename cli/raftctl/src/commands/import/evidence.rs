@@ -1,24 +1,24 @@
-//! Judges whether a stub is an erased copy or another writer's operation, by its submitter and its submission. Pure.
+//! Judges whether a tombstone is an erased copy or another writer's operation, by its submitter and its submission. Pure.
 
 use serde::Serialize;
 
 use super::{
-    candidates::{Candidate, CandidateKind, CandidatePool},
-    operation::Operation,
+    candidates::{DuplicateCandidate, DuplicateCandidateKind, DuplicateCandidatePool},
+    operation::ImportOperation,
 };
 use crate::text;
 
 const NAMED_LINES_MAX: usize = 20;
 
-/// The operations that were passed over for a stub whose submission has no exact copy.
+/// The operations that were skipped for a tombstone whose submission has no exact copy.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Unproven {
+pub(super) struct UnprovenDuplicates {
     count: usize,
     /// The lines of the first of them.
     lines: Vec<u64>,
 }
 
-impl Unproven {
+impl UnprovenDuplicates {
     pub(super) fn warning(&self) -> Option<String> {
         if self.count == 0 {
             return None;
@@ -37,25 +37,29 @@ impl Unproven {
 }
 
 #[derive(Default)]
-pub(super) struct Evidence {
-    pub(super) unproven: Unproven,
+pub(super) struct ErasedCopyEvidence {
+    pub(super) unproven: UnprovenDuplicates,
     /// The operation that stands for the previous line, unless that was missing.
-    previous: Option<Candidate>,
+    previous: Option<DuplicateCandidate>,
     /// The submitter of the last exact copy.
     submitter_hash: Option<u64>,
     submission_has_copy: bool,
     unproven_before_submission: usize,
 }
 
-impl Evidence {
-    /// Passes over the next operations for as long as the log has them, or stubs that count as their copies. Returns their number.
-    pub(super) fn pass_found(&mut self, operations: &mut [Operation], pool: &mut CandidatePool) -> usize {
+impl ErasedCopyEvidence {
+    /// Skips the next operations for as long as the log has them, or tombstones that count as their copies. Returns their number.
+    pub(super) fn skip_found(
+        &mut self,
+        operations: &mut [ImportOperation],
+        pool: &mut DuplicateCandidatePool,
+    ) -> usize {
         let mut count = 0;
         let mut rest = operations;
         while let Some((operation, later)) = rest.split_first_mut() {
             let Some(found) = operation
                 .found
-                .or_else(|| self.claim_likely_stub(operation, later, pool))
+                .or_else(|| self.claim_likely_tombstone(operation, later, pool))
             else {
                 break;
             };
@@ -70,16 +74,16 @@ impl Evidence {
         count
     }
 
-    /// The number of operations from a missing one up to the next whose stub has to be judged.
-    pub(super) fn submission_length(operations: &[Operation], pool: &CandidatePool) -> usize {
+    /// The number of operations from a missing one up to the next whose tombstone has to be judged.
+    pub(super) fn submission_length(operations: &[ImportOperation], pool: &DuplicateCandidatePool) -> usize {
         let has_found = operations.iter().any(|operation| operation.found.is_some());
-        let is_doubtful = |operation: &Operation| {
-            has_found && operation.found.is_none() && pool.first_stub(operation).is_some()
+        let is_doubtful = |operation: &ImportOperation| {
+            has_found && operation.found.is_none() && pool.first_tombstone(operation).is_some()
         };
         let Some(before) = operations.iter().skip(1).position(is_doubtful) else {
             return operations.len();
         };
-        // The copies just before it are evidence, so they are left for `pass_found`.
+        // The copies just before it are evidence, so they are left for `skip_found`.
         let last_missing = operations
             .iter()
             .take(before + 1)
@@ -93,50 +97,56 @@ impl Evidence {
         self.submitter_hash = None;
     }
 
-    /// Claims a stub for an operation that is known to have been imported.
-    pub(super) fn claim_any_stub(
+    /// Claims a tombstone for an operation that is known to have been imported.
+    pub(super) fn claim_any_tombstone(
         &mut self,
-        wanted: &Operation,
-        pool: &mut CandidatePool,
-    ) -> Option<Candidate> {
-        let next = pool.stubs_after(wanted, self.previous.unwrap_or_default()).next();
-        let stub = next.or_else(|| pool.first_stub(wanted))?;
+        wanted: &ImportOperation,
+        pool: &mut DuplicateCandidatePool,
+    ) -> Option<DuplicateCandidate> {
+        let next = pool
+            .tombstones_after(wanted, self.previous.unwrap_or_default())
+            .next();
+        let tombstone = next.or_else(|| pool.first_tombstone(wanted))?;
         self.submitter_hash = None;
-        pool.claim_stub(wanted, stub);
-        Some(stub)
+        pool.claim_tombstone(wanted, tombstone);
+        Some(tombstone)
     }
 
-    fn claim_likely_stub(
+    fn claim_likely_tombstone(
         &mut self,
-        wanted: &Operation,
-        later: &[Operation],
-        pool: &mut CandidatePool,
-    ) -> Option<Candidate> {
-        let first = pool.first_stub(wanted)?;
-        let is_of_importer =
-            |stub: &Candidate| self.submitter_hash.is_none_or(|hash| hash == stub.submitter_hash);
+        wanted: &ImportOperation,
+        later: &[ImportOperation],
+        pool: &mut DuplicateCandidatePool,
+    ) -> Option<DuplicateCandidate> {
+        let first = pool.first_tombstone(wanted)?;
+        let is_of_importer = |tombstone: &DuplicateCandidate| {
+            self.submitter_hash
+                .is_none_or(|hash| hash == tombstone.submitter_hash)
+        };
         // A trial may have imported the subject ahead of the rest, but not before the line's own time.
-        let earliest = Candidate {
+        let earliest = DuplicateCandidate {
             time_micros: wanted.fingerprint.origin,
-            ..Candidate::default()
+            ..DuplicateCandidate::default()
         };
         let mut starts = self
             .previous
             .into_iter()
             .flat_map(|previous| [previous, earliest]);
-        if let Some(stub) = starts.find_map(|start| pool.stubs_after(wanted, start).find(is_of_importer)) {
-            pool.claim_stub(wanted, stub);
-            return Some(stub);
+        if let Some(tombstone) =
+            starts.find_map(|start| pool.tombstones_after(wanted, start).find(is_of_importer))
+        {
+            pool.claim_tombstone(wanted, tombstone);
+            return Some(tombstone);
         }
         let mut later_copies = later.iter().filter_map(|operation| operation.found);
         let was_imported = later_copies.any(|copy| copy.index > first.index);
-        was_imported.then(|| self.claim_any_stub(wanted, pool))?
+        was_imported.then(|| self.claim_any_tombstone(wanted, pool))?
     }
 
-    /// Notes the copy or stub that stands for an operation in this line.
-    fn add(&mut self, line: u64, copy: Candidate) {
+    /// Notes the copy or tombstone that stands for an operation in this line.
+    fn add(&mut self, line: u64, copy: DuplicateCandidate) {
         // A read by subject does not show where a submission begins, but its operations share these two.
-        let submission = |it: Candidate| (it.time_micros, it.submitter_hash);
+        let submission = |it: DuplicateCandidate| (it.time_micros, it.submitter_hash);
         let previous = self
             .previous
             .replace(copy)
@@ -148,7 +158,7 @@ impl Evidence {
         if self.submission_has_copy {
             return;
         }
-        if copy.kind == CandidateKind::Stub {
+        if copy.kind == DuplicateCandidateKind::Tombstone {
             self.unproven.count += 1;
             if self.unproven.lines.len() < NAMED_LINES_MAX {
                 self.unproven.lines.push(line);
@@ -171,21 +181,21 @@ mod tests {
 
     #[test]
     fn an_exact_copy_proves_its_submission() {
-        let mut evidence = Evidence::default();
-        let stub = Candidate {
+        let mut evidence = ErasedCopyEvidence::default();
+        let tombstone = DuplicateCandidate {
             time_micros: 1,
-            ..Candidate::default()
+            ..DuplicateCandidate::default()
         };
-        evidence.add(1, Candidate::default());
-        evidence.add(2, stub);
+        evidence.add(1, DuplicateCandidate::default());
+        evidence.add(2, tombstone);
         evidence.add(
             3,
-            Candidate {
-                kind: CandidateKind::Copy,
-                ..stub
+            DuplicateCandidate {
+                kind: DuplicateCandidateKind::Copy,
+                ..tombstone
             },
         );
-        evidence.add(4, stub);
+        evidence.add(4, tombstone);
         assert_eq!(evidence.unproven.lines, [1]);
     }
 
@@ -193,7 +203,7 @@ mod tests {
     fn a_stub_counts_if_the_importer_has_appended_it_since_the_time_of_the_line() {
         for (index, submitter, passed) in [(11, "", 2), (11, "bob", 1), (9, "", 2), (6, "", 1)] {
             let mut lines = [operation(0, 0, 1), operation(0, 0, 2)];
-            let mut pool = CandidatePool::default();
+            let mut pool = DuplicateCandidatePool::default();
             pool.add(&logged(&lines[0], 10));
             pool.add(&LoggedOperation {
                 index,
@@ -203,15 +213,18 @@ mod tests {
                 ..LoggedOperation::default()
             });
             lines[0].found = pool.claim_equal(&lines[0]);
-            assert_eq!(Evidence::default().pass_found(&mut lines, &mut pool), passed);
+            assert_eq!(
+                ErasedCopyEvidence::default().skip_found(&mut lines, &mut pool),
+                passed
+            );
         }
     }
 
     #[test]
     fn the_warning_is_bounded() {
-        let mut evidence = Evidence::default();
+        let mut evidence = ErasedCopyEvidence::default();
         for line in 1..=100 {
-            evidence.add(line, Candidate::default());
+            evidence.add(line, DuplicateCandidate::default());
         }
         let warning = evidence.unproven.warning().unwrap();
         assert!(

@@ -1,10 +1,10 @@
-//! What an original, its line in an export, and all its copies have in common. Pure.
+//! The fingerprint that an original operation, its line in an export, and all its copies share. Pure.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::json_fields::Quoting;
+use crate::json_fields::JsonStringState;
 use crate::original_time::{self, ORIGINAL_TIME};
 
 /// The header of an operation without a time. It tells the copy from an equal operation of another writer, as the time does otherwise.
@@ -13,11 +13,11 @@ pub(super) const IMPORT_ID: &str = "import-id";
 const NOT_CONTENT: [&str; 4] = [ORIGINAL_TIME, IMPORT_ID, "traceparent", "tracestate"];
 /// Origins from here on are hashes of an `import-id`, and lower ones are times.
 pub(super) const FIRST_ID_ORIGIN: u64 = 1 << 63;
-const STUB_CONTENT: u64 = 0;
+const TOMBSTONE_CONTENT: u64 = 0;
 
 /// The order of the fields keeps the fingerprints of one subject, and those of one content, together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fingerprint {
+pub(super) struct ImportFingerprint {
     /// The hash of the subject.
     pub(super) subject: u64,
     /// The hash of data and headers.
@@ -26,7 +26,7 @@ pub(super) struct Fingerprint {
     pub(super) origin: u64,
 }
 
-impl Fingerprint {
+impl ImportFingerprint {
     pub(super) fn new(
         subject: &str,
         headers: &BTreeMap<String, String>,
@@ -50,15 +50,15 @@ impl Fingerprint {
         let origin = origin.or_else(|| headers.get(ORIGINAL_TIME).map(id));
         Self {
             subject: xxh3_64(subject.as_bytes()),
-            content: content.max(STUB_CONTENT + 1),
+            content: content.max(TOMBSTONE_CONTENT + 1),
             origin: origin.unwrap_or(time_micros),
         }
     }
 
-    /// The fingerprint of a stub with the same subject.
-    pub(super) fn stub(self) -> Self {
+    /// The fingerprint of a tombstone with the same subject.
+    pub(super) fn tombstone(self) -> Self {
         Self {
-            content: STUB_CONTENT,
+            content: TOMBSTONE_CONTENT,
             ..self
         }
     }
@@ -72,10 +72,10 @@ impl Fingerprint {
 fn without_spacing(bytes: &[u8]) -> Cow<'_, [u8]> {
     let mut bytes = Cow::Borrowed(bytes);
     if matches!(*bytes, [b'{', .., b'}'] | [b'[', .., b']']) && bytes.contains(&b' ') {
-        let mut quoting = Quoting::Outside;
+        let mut quoting = JsonStringState::Outside;
         bytes.to_mut().retain(|byte| {
             quoting = quoting.after(char::from(*byte));
-            quoting != Quoting::Outside || !byte.is_ascii_whitespace()
+            quoting != JsonStringState::Outside || !byte.is_ascii_whitespace()
         });
     }
     bytes
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn only_spaces_between_the_tokens_of_json_do_not_count() {
-        let of = |data: &str| Fingerprint::new("s", &BTreeMap::new(), data.as_bytes(), 1);
+        let of = |data: &str| ImportFingerprint::new("s", &BTreeMap::new(), data.as_bytes(), 1);
         assert_eq!(of(r#"{"a": [1, 2]}"#), of(r#"{"a":[1,2]}"#));
         assert_ne!(of(r#"["a b"]"#), of(r#"["ab"]"#));
         assert_ne!(of("a b"), of("ab"));

@@ -6,20 +6,20 @@ use raftlog_client::{APPEND_OPERATIONS_MAX, Error};
 use raftlog_proto::OPERATION_BYTES_MAX;
 use tokio::sync::mpsc;
 
-use super::{operation::Operation, progress::Progress, reader::Part};
+use super::{operation::ImportOperation, progress::ImportProgress, reader::ImportInputPart};
 
-pub(super) struct Input<'a> {
-    parts: mpsc::Receiver<Part>,
+pub(super) struct ImportInputBuffer<'a> {
+    parts: mpsc::Receiver<ImportInputPart>,
     /// It holds at most one submission and one part.
-    waiting: VecDeque<Operation>,
+    waiting: VecDeque<ImportOperation>,
     /// The number of operations in the window.
     window_length: usize,
     end: Option<Result<(), Error>>,
-    progress: &'a RefCell<Progress>,
+    progress: &'a RefCell<ImportProgress>,
 }
 
-impl<'a> Input<'a> {
-    pub(super) fn new(parts: mpsc::Receiver<Part>, progress: &'a RefCell<Progress>) -> Self {
+impl<'a> ImportInputBuffer<'a> {
+    pub(super) fn new(parts: mpsc::Receiver<ImportInputPart>, progress: &'a RefCell<ImportProgress>) -> Self {
         Self {
             parts,
             waiting: VecDeque::new(),
@@ -30,7 +30,7 @@ impl<'a> Input<'a> {
     }
 
     /// Waits for an operation, which stays the next until it is consumed. Returns `None` at the end, and fails at a bad line.
-    pub(super) async fn next(&mut self) -> Result<Option<&Operation>, Error> {
+    pub(super) async fn next(&mut self) -> Result<Option<&ImportOperation>, Error> {
         while self.waiting.is_empty() {
             if let Some(end) = &self.end {
                 return end.clone().map(|()| None);
@@ -61,7 +61,7 @@ impl<'a> Input<'a> {
         self.window_length = count;
     }
 
-    pub(super) fn window(&mut self) -> &mut [Operation] {
+    pub(super) fn window(&mut self) -> &mut [ImportOperation] {
         &mut self.waiting.make_contiguous()[..self.window_length]
     }
 
@@ -70,8 +70,8 @@ impl<'a> Input<'a> {
         self.window_length -= count;
     }
 
-    fn add(&mut self, part: Part) {
-        self.progress.borrow_mut().read(&part);
+    fn add(&mut self, part: ImportInputPart) {
+        self.progress.borrow_mut().record_read(&part);
         self.waiting.extend(part.operations);
         self.end = part.end;
     }

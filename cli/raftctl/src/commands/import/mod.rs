@@ -1,10 +1,10 @@
 //! `import`: appends the events of an export, in order, and each once however often the command runs.
 //!
-//! The log is the only record of progress. A run passes over the operations whose originals or copies it finds in the log, and appends the
+//! The log is the only record of progress. A run skips the operations whose originals or copies it finds in the log, and appends the
 //! others, one submission at a time. The submission of a killed run may still arrive after that search. So a submission is named after the
 //! input up to its first operation: the cluster accepts each name once, and a run that comes second searches again.
 //!
-//! A log cannot be corrected. So a file first gets a pass that appends nothing, and that gives all warnings and refusals.
+//! A log cannot be corrected. So a file first gets a pass that appends nothing, and that gives all warnings and rejections.
 
 mod candidates;
 mod evidence;
@@ -35,10 +35,10 @@ use clap::Args;
 use raftlog_client::{Client, Error};
 use raftlog_process::signals::Signals;
 
-use crate::{common::Common, failure::Failure, flags::duration};
-use formats::InputFormat;
-use pass::{ImportPass, PassKind};
-use progress::Progress;
+use crate::{common::CommandContext, failure::CliError, flags::duration};
+use formats::ImportFormat;
+use pass::{ImportPass, ImportPassKind};
+use progress::ImportProgress;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ImportArgs {
@@ -47,7 +47,7 @@ pub(crate) struct ImportArgs {
     file: PathBuf,
     /// Format of the input; raftlog is what raftctl and the HTTP API print [default: recognized by the fields]
     #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
-    format: Option<InputFormat>,
+    format: Option<ImportFormat>,
     /// Append nothing, and only check and count
     #[arg(long)]
     dry_run: bool,
@@ -62,12 +62,12 @@ pub(crate) struct ImportArgs {
     pub(crate) timeout: Duration,
 }
 
-pub(crate) async fn run(common: &Common, arguments: &ImportArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &ImportArgs) -> Result<(), CliError> {
     let file = Arc::new(reader::open(&arguments.file)?);
-    let client = common.client_within(arguments.timeout)?;
+    let client = common.client_with_timeout(arguments.timeout)?;
     let mut signals = Signals::listen()
-        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
-    let progress = RefCell::new(Progress::new(&file, arguments));
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
+    let progress = RefCell::new(ImportProgress::new(&file, arguments));
     let ended = tokio::select! {
         ended = Box::pin(import(&client, &file, arguments, &progress)) => ended.map_err(|error| progress.borrow().failure(error)),
         signal = signals.next() => Err(progress.borrow().interruption(signal)),
@@ -79,7 +79,7 @@ pub(crate) async fn run(common: &Common, arguments: &ImportArgs) -> Result<(), F
     progress.print_summary(common.output)?;
     match dropped_through {
         None => Ok(()),
-        Some(index) => Err(Failure::failed(format!(
+        Some(index) => Err(CliError::failed(format!(
             "the cluster has already dropped the imported operations up to index {index}: {}",
             retention::ADVICE
         ))),
@@ -91,14 +91,14 @@ async fn import(
     client: &Client,
     file: &Arc<File>,
     arguments: &ImportArgs,
-    progress: &RefCell<Progress>,
+    progress: &RefCell<ImportProgress>,
 ) -> Result<Option<u64>, Error> {
-    let pass = async |kind: PassKind| {
+    let pass = async |kind: ImportPassKind| {
         let parts = reader::start(Arc::clone(file), arguments.format)?;
         Box::pin(ImportPass::new(kind, client, parts, arguments, progress).run()).await
     };
     if arguments.dry_run {
-        return pass(PassKind::Check).await.map(|()| None);
+        return pass(ImportPassKind::Check).await.map(|()| None);
     }
     if file.metadata().is_ok_and(|metadata| metadata.is_file()) {
         let unseekable = |error: io::Error| {
@@ -107,16 +107,16 @@ async fn import(
             ))
         };
         let start = file.as_ref().stream_position().map_err(unseekable)?;
-        match pass(PassKind::Check).await {
+        match pass(ImportPassKind::Check).await {
             // A bad line may show that the data of the others are no base64 either.
-            Err(error) if progress.borrow().has_guessed(InputFormat::Jetstream) => return Err(error),
+            Err(error) if progress.borrow().has_guessed(ImportFormat::Jetstream) => return Err(error),
             // The lines before a bad one are imported.
             Ok(()) | Err(Error::Invalid(_)) if progress.borrow().is_ready_to_append() => {}
             checked => return checked.map(|()| None),
         }
         file.as_ref().seek(SeekFrom::Start(start)).map_err(unseekable)?;
     }
-    pass(PassKind::Append).await?;
+    pass(ImportPassKind::Append).await?;
     let endangered = progress.borrow().first_droppable_index();
     match endangered {
         Some(index) => retention::dropped_through(client, index).await,

@@ -1,11 +1,11 @@
-//! What the user is told before operations are appended. Each notice comes once, also over two passes. Pure.
+//! The notices that are printed before operations are appended. Each is printed once, also over two passes. Pure.
 
 use std::collections::BTreeSet;
 
 use super::{
     ImportArgs,
-    formats::{InputFormat, InputNotes},
-    progress::Summary,
+    formats::{ImportFormat, ImportInputNotes},
+    progress::ImportSummary,
     retention,
 };
 
@@ -20,14 +20,14 @@ pub(super) struct ImportNotices {
 
 impl ImportNotices {
     /// The notices that were not given yet.
-    pub(super) fn take_new(&mut self, summary: &Summary, arguments: &ImportArgs) -> Vec<String> {
+    pub(super) fn take_new(&mut self, summary: &ImportSummary, arguments: &ImportArgs) -> Vec<String> {
         let mut lines = Vec::new();
         if arguments.format.is_none() {
             let foreign = summary
                 .notes
                 .formats
                 .iter()
-                .filter(|format| **format != InputFormat::Raftlog);
+                .filter(|format| **format != ImportFormat::Raftlog);
             lines.extend(foreign.map(|format| format!("recognized the input as {}", format.description())));
         }
         lines.extend(self.name_fields(&summary.notes));
@@ -70,7 +70,7 @@ impl ImportNotices {
         lines
     }
 
-    fn name_fields(&mut self, notes: &InputNotes) -> Option<String> {
+    fn name_fields(&mut self, notes: &ImportInputNotes) -> Option<String> {
         let new = notes.ignored_fields.difference(&self.named_fields);
         let mut names: Vec<String> = new.map(|name| format!("`{name}`")).collect();
         if names.is_empty() {

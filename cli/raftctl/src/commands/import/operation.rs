@@ -12,15 +12,15 @@ use raftlog_proto::OPERATION_BYTES_MAX;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    candidates::Candidate,
-    fingerprint::{Fingerprint, IMPORT_ID},
-    formats::SourceEvent,
+    candidates::DuplicateCandidate,
+    fingerprint::{IMPORT_ID, ImportFingerprint},
+    formats::ImportSourceEvent,
 };
-use crate::{flags, json_fields::quoted, json_line::Printed, original_time::ORIGINAL_TIME};
+use crate::{flags, json_fields::quoted, json_line::PrintedOperation, original_time::ORIGINAL_TIME};
 
 /// The state of the header by which a later run recognizes the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(super) enum ImportMarkHeader {
     /// The import has added the header with this name.
     Added(&'static str),
     /// The operation has it from an earlier import.
@@ -31,33 +31,33 @@ pub(super) enum Mark {
 
 /// An operation that is within all limits of a submission.
 #[derive(Debug)]
-pub(super) struct Operation {
+pub(super) struct ImportOperation {
     pub(super) line: u64,
     pub(super) is_first: bool,
     /// The hash of all operations of the input up to and including this one.
     pub(super) id: u128,
     pub(super) subject: String,
-    pub(super) mark: Mark,
+    pub(super) mark: ImportMarkHeader,
     headers: BTreeMap<String, String>,
     data: Bytes,
     /// The time in the line.
     pub(super) time_micros: Option<u64>,
     /// Its headers tell it from all other events, whatever its time is.
     pub(super) has_id: bool,
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprint: ImportFingerprint,
     /// The operation of the log that stands for it.
-    pub(super) found: Option<Candidate>,
+    pub(super) found: Option<DuplicateCandidate>,
 }
 
 /// Checks the operations of an input in their order, and gives them their IDs.
 #[derive(Default)]
-pub(super) struct Sequence {
+pub(super) struct ImportSequencer {
     hash: Box<Xxh3>,
     has_begun: bool,
 }
 
-impl Sequence {
-    pub(super) fn add(&mut self, line: u64, event: SourceEvent) -> anyhow::Result<Operation> {
+impl ImportSequencer {
+    pub(super) fn add(&mut self, line: u64, event: ImportSourceEvent) -> anyhow::Result<ImportOperation> {
         let printed = event.printed;
         let time = printed.time.as_deref();
         let time_micros = if time.is_none() {
@@ -93,17 +93,17 @@ impl Sequence {
             self.hash.update(part);
         }
         let id = self.hash.digest128();
-        let mut operation = Operation {
+        let mut operation = ImportOperation {
             line,
             is_first: !self.has_begun,
             id,
             subject: printed.subject,
-            mark: Mark::Kept,
+            mark: ImportMarkHeader::Kept,
             headers: printed.headers,
             data: printed.data,
             time_micros,
             has_id: event.has_id,
-            fingerprint: Fingerprint::default(),
+            fingerprint: ImportFingerprint::default(),
             found: None,
         };
         self.has_begun = true;
@@ -111,7 +111,7 @@ impl Sequence {
             Some(time) => operation.add_mark(ORIGINAL_TIME, time.to_owned()),
             None => operation.add_mark(IMPORT_ID, format!("{id:032x}")),
         }
-        operation.fingerprint = Fingerprint::new(
+        operation.fingerprint = ImportFingerprint::new(
             &operation.subject,
             &operation.headers,
             &operation.data,
@@ -122,7 +122,7 @@ impl Sequence {
 }
 
 /// The field that makes an operation's envelope invalid.
-fn invalid_field(printed: &Printed) -> String {
+fn invalid_field(printed: &PrintedOperation) -> String {
     if check_subject(&printed.subject).is_err() {
         return quoted("subject");
     }
@@ -133,7 +133,7 @@ fn invalid_field(printed: &Printed) -> String {
     }
 }
 
-impl Operation {
+impl ImportOperation {
     fn add_mark(&mut self, name: &'static str, value: String) {
         if self.headers.contains_key(name) {
             return;
@@ -144,16 +144,16 @@ impl Operation {
             && self.bytes() + added <= OPERATION_BYTES_MAX
         {
             self.headers.insert(name.to_owned(), value);
-            self.mark = Mark::Added(name);
+            self.mark = ImportMarkHeader::Added(name);
         } else {
-            self.mark = Mark::NoRoom;
+            self.mark = ImportMarkHeader::NoRoom;
         }
     }
 
     /// The name of the added header, if it alone exceeds the limit of a cluster below feature level 5.
     pub(super) fn excess_mark(&self) -> Option<&'static str> {
         match self.mark {
-            Mark::Added(name) if self.headers.len() == FEW_HEADERS_MAX + 1 => Some(name),
+            ImportMarkHeader::Added(name) if self.headers.len() == FEW_HEADERS_MAX + 1 => Some(name),
             _ => None,
         }
     }
@@ -161,7 +161,7 @@ impl Operation {
     pub(super) fn remove_excess_mark(&mut self) {
         if let Some(name) = self.excess_mark() {
             self.headers.remove(name);
-            self.mark = Mark::NoRoom;
+            self.mark = ImportMarkHeader::NoRoom;
         }
     }
 
@@ -192,7 +192,7 @@ pub(super) mod tests {
     use super::*;
 
     /// The copy of an operation, whose time equals its index.
-    pub(in super::super) fn logged(operation: &Operation, index: u64) -> LoggedOperation {
+    pub(in super::super) fn logged(operation: &ImportOperation, index: u64) -> LoggedOperation {
         LoggedOperation {
             index,
             time_micros: index,
@@ -203,23 +203,36 @@ pub(super) mod tests {
     }
 
     /// A first line with the time 7.
-    pub(in super::super) fn operation(headers: usize, value_bytes: usize, data_bytes: usize) -> Operation {
-        let printed = Printed {
+    pub(in super::super) fn operation(
+        headers: usize,
+        value_bytes: usize,
+        data_bytes: usize,
+    ) -> ImportOperation {
+        let printed = PrintedOperation {
             data: vec![0_u8; data_bytes].into(),
             headers: (0..headers)
                 .map(|name| (name.to_string(), "v".repeat(value_bytes)))
                 .collect(),
             time: Some("1970-01-01T00:00:00.000007Z".to_owned()),
-            ..Printed::default()
+            ..PrintedOperation::default()
         };
-        Sequence::default().add(1, printed.into()).unwrap()
+        ImportSequencer::default().add(1, printed.into()).unwrap()
     }
 
     #[test]
     fn time_is_left_out_only_at_a_limit() {
-        assert_eq!(operation(HEADERS_MAX - 1, 1, 1).mark, Mark::Added(ORIGINAL_TIME));
-        assert_eq!(operation(HEADERS_MAX, 1, 1).mark, Mark::NoRoom);
-        assert_eq!(operation(1, HEADERS_BYTES_MAX - 1, 1).mark, Mark::NoRoom);
-        assert_eq!(operation(0, 0, OPERATION_BYTES_MAX).mark, Mark::NoRoom);
+        assert_eq!(
+            operation(HEADERS_MAX - 1, 1, 1).mark,
+            ImportMarkHeader::Added(ORIGINAL_TIME)
+        );
+        assert_eq!(operation(HEADERS_MAX, 1, 1).mark, ImportMarkHeader::NoRoom);
+        assert_eq!(
+            operation(1, HEADERS_BYTES_MAX - 1, 1).mark,
+            ImportMarkHeader::NoRoom
+        );
+        assert_eq!(
+            operation(0, 0, OPERATION_BYTES_MAX).mark,
+            ImportMarkHeader::NoRoom
+        );
     }
 }

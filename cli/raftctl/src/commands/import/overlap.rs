@@ -1,10 +1,10 @@
-//! Refuses an overlap that would damage the log: one that reorders a subject, or whose copies may have been dropped. Pure.
+//! Rejects an overlap that would damage the log: one that reorders a subject, or whose copies may have been dropped. Pure.
 
 use std::collections::{HashMap, HashSet};
 
 use raftlog_client::Error;
 
-use super::{candidates::CandidatePool, operation::Operation};
+use super::{candidates::DuplicateCandidatePool, operation::ImportOperation};
 use crate::text;
 
 /// The first line of a subject that the log lacks.
@@ -28,8 +28,8 @@ impl OverlapCheck {
     /// Fails if the log has an operation, but lacks an earlier one of its subject.
     pub(super) fn order(
         &mut self,
-        operations: &[Operation],
-        pool: &CandidatePool,
+        operations: &[ImportOperation],
+        pool: &DuplicateCandidatePool,
         log_end: u64,
     ) -> Result<(), Error> {
         let found = operations.iter().filter(|operation| operation.found.is_some());
@@ -50,8 +50,8 @@ impl OverlapCheck {
                         text::quote(operation.subject.as_bytes())
                     )));
                 }
-                // The cluster may yet show, by the name of a submission, that the stub is its copy.
-                (None, None) if pool.first_stub(operation).is_some() => {}
+                // The cluster may yet show, by the name of a submission, that the tombstone is its copy.
+                (None, None) if pool.first_tombstone(operation).is_some() => {}
                 (None, None) if found_subjects.contains(&subject) || pool.has_subject(subject) => {
                     self.missing.insert(subject, MissingLine { line, log_end });
                 }
@@ -64,7 +64,7 @@ impl OverlapCheck {
     /// Fails if a line is missing next to one that was found, and its place in the log is among the dropped operations.
     pub(super) fn retention(
         &mut self,
-        operations: &[Operation],
+        operations: &[ImportOperation],
         dropped_through: u64,
         log_end: u64,
     ) -> Result<(), Error> {
@@ -100,12 +100,12 @@ pub(super) fn dropped(line: u64) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{candidates::Candidate, operation::tests::operation};
+    use super::super::{candidates::DuplicateCandidate, operation::tests::operation};
     use super::*;
 
     #[test]
     fn line_whose_copy_may_have_been_dropped_is_refused() {
-        for (indexes, dropped_through, is_refused) in [
+        for (indexes, dropped_through, is_rejected) in [
             ([None, Some(5)], 4, true),
             ([None, Some(5)], 0, false),
             ([Some(3), None], 4, true),
@@ -114,14 +114,14 @@ mod tests {
         ] {
             let lines = indexes.map(|index| {
                 let mut line = operation(0, 0, 1);
-                line.found = index.map(|index| Candidate {
+                line.found = index.map(|index| DuplicateCandidate {
                     index,
-                    ..Candidate::default()
+                    ..DuplicateCandidate::default()
                 });
                 line
             });
             let checked = OverlapCheck::default().retention(&lines, dropped_through, 9);
-            assert_eq!(checked.is_err(), is_refused, "{indexes:?}");
+            assert_eq!(checked.is_err(), is_rejected, "{indexes:?}");
         }
     }
 

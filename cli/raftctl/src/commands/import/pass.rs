@@ -7,51 +7,51 @@ use tokio::sync::mpsc;
 
 use super::{
     ImportArgs,
-    evidence::Evidence,
-    input::Input,
-    operation::Operation,
+    evidence::ErasedCopyEvidence,
+    input::ImportInputBuffer,
+    operation::ImportOperation,
     overlap::{self, OverlapCheck},
-    progress::Progress,
-    reader::Part,
+    progress::ImportProgress,
+    reader::ImportInputPart,
     retention,
-    search::Search,
+    search::ImportDuplicateSearch,
     submission,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PassKind {
+pub(super) enum ImportPassKind {
     /// It only counts the missing operations.
     Check,
     Append,
 }
 
 pub(super) struct ImportPass<'a> {
-    kind: PassKind,
+    kind: ImportPassKind,
     client: &'a Client,
     arguments: &'a ImportArgs,
-    input: Input<'a>,
-    search: Search,
-    evidence: Evidence,
+    input: ImportInputBuffer<'a>,
+    search: ImportDuplicateSearch,
+    evidence: ErasedCopyEvidence,
     overlap: OverlapCheck,
-    progress: &'a RefCell<Progress>,
+    progress: &'a RefCell<ImportProgress>,
 }
 
 impl<'a> ImportPass<'a> {
     pub(super) fn new(
-        kind: PassKind,
+        kind: ImportPassKind,
         client: &'a Client,
-        parts: mpsc::Receiver<Part>,
+        parts: mpsc::Receiver<ImportInputPart>,
         arguments: &'a ImportArgs,
-        progress: &'a RefCell<Progress>,
+        progress: &'a RefCell<ImportProgress>,
     ) -> Self {
         progress.borrow_mut().begin(kind);
         Self {
             kind,
             client,
             arguments,
-            input: Input::new(parts, progress),
-            search: Search::new(client.log()),
-            evidence: Evidence::default(),
+            input: ImportInputBuffer::new(parts, progress),
+            search: ImportDuplicateSearch::new(client.log()),
+            evidence: ErasedCopyEvidence::default(),
             overlap: OverlapCheck::default(),
             progress,
         }
@@ -67,13 +67,13 @@ impl<'a> ImportPass<'a> {
                 self.progress.borrow_mut().set_retention(retains_all);
             }
             let window = self.input.window();
-            let mut count = self.evidence.pass_found(window, &mut self.search.pool);
+            let mut count = self.evidence.skip_found(window, &mut self.search.pool);
             if count == 0 {
-                count = Evidence::submission_length(window, &self.search.pool);
+                count = ErasedCopyEvidence::submission_length(window, &self.search.pool);
             }
             self.check(count)?;
             if self.append_missing(count).await? {
-                self.progress.borrow_mut().passed(
+                self.progress.borrow_mut().record_processed(
                     &self.input.window()[..count],
                     &self.search.pool,
                     &self.evidence.unproven,
@@ -100,11 +100,12 @@ impl<'a> ImportPass<'a> {
     /// Appends those of the next operations that the log lacks. Returns false if another run has appended the first of them.
     async fn append_missing(&mut self, count: usize) -> Result<bool, Error> {
         let next = self.input.window().iter_mut().take(count);
-        let mut missing: Vec<&mut Operation> = next.filter(|operation| operation.found.is_none()).collect();
+        let mut missing: Vec<&mut ImportOperation> =
+            next.filter(|operation| operation.found.is_none()).collect();
         if missing.is_empty() {
             return Ok(true);
         }
-        if self.kind == PassKind::Append {
+        if self.kind == ImportPassKind::Append {
             self.progress.borrow_mut().print_notices();
             let first_index = Box::pin(submission::append(self.client, &mut missing)).await?;
             // An index that the search has passed is that of an earlier run.
@@ -113,7 +114,9 @@ impl<'a> ImportPass<'a> {
             };
             let last_index = first_index.saturating_add(missing.len() as u64 - 1);
             self.search.appended_through(last_index);
-            self.progress.borrow_mut().appended(first_index, last_index);
+            self.progress
+                .borrow_mut()
+                .record_appended(first_index, last_index);
         }
         self.evidence.forget_previous();
         Ok(true)
@@ -126,10 +129,10 @@ impl<'a> ImportPass<'a> {
         let window = self.input.window();
         Box::pin(self.search.find_all(window)).await?;
         if let Some(first) = window.first_mut().filter(|first| first.found.is_none()) {
-            let stub = self.evidence.claim_any_stub(first, &mut self.search.pool);
-            // If the copy may have been dropped, a stub proves nothing.
-            let stub = stub.filter(|_| self.search.dropped_through == 0);
-            first.found = Some(stub.ok_or_else(|| overlap::dropped(first.line))?);
+            let tombstone = self.evidence.claim_any_tombstone(first, &mut self.search.pool);
+            // If the copy may have been dropped, a tombstone proves nothing.
+            let tombstone = tombstone.filter(|_| self.search.dropped_through == 0);
+            first.found = Some(tombstone.ok_or_else(|| overlap::dropped(first.line))?);
         }
         Ok(())
     }

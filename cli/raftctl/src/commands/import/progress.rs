@@ -14,18 +14,18 @@ use serde::Serialize;
 
 use super::{
     ImportArgs,
-    candidates::{CandidateKind, CandidatePool},
-    evidence::Unproven,
-    formats::{InputFormat, InputNotes},
+    candidates::{DuplicateCandidateKind, DuplicateCandidatePool},
+    evidence::UnprovenDuplicates,
+    formats::{ImportFormat, ImportInputNotes},
     notices::{IGNORED_FIELDS_MAX, ImportNotices},
-    operation::{Mark, Operation},
-    pass::PassKind,
-    reader::Part,
+    operation::{ImportMarkHeader, ImportOperation},
+    pass::ImportPassKind,
+    reader::ImportInputPart,
 };
 use crate::{
-    failure::Failure,
+    failure::CliError,
     original_time::ORIGINAL_TIME,
-    output::{self, Format, Output},
+    output::{self, BufferedStdout, OutputFormat},
     text,
 };
 
@@ -35,7 +35,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Summary {
+pub(super) struct ImportSummary {
     dry_run: bool,
     /// The number of operations that this pass has appended, or would append.
     imported: u64,
@@ -48,9 +48,9 @@ pub(super) struct Summary {
     already_imported: u64,
     /// Of those, the operations that were exported from this log.
     originals: u64,
-    /// Of those, the operations of which the log has only a stub.
+    /// Of those, the operations of which the log has only a tombstone.
     erased_since: u64,
-    unproven: Unproven,
+    unproven: UnprovenDuplicates,
     /// The sum of the next two.
     skipped: u64,
     skipped_reserved: u64,
@@ -61,21 +61,21 @@ pub(super) struct Summary {
     /// `None` if it is unknown.
     pub(super) retains_all: Option<bool>,
     #[serde(flatten)]
-    pub(super) notes: InputNotes,
+    pub(super) notes: ImportInputNotes,
 }
 
-pub(super) struct Progress {
+pub(super) struct ImportProgress {
     arguments: ImportArgs,
-    pass: PassKind,
+    pass: ImportPassKind,
     has_read_all: bool,
     notices: ImportNotices,
-    summary: Summary,
+    summary: ImportSummary,
     /// The line of the last operation that is known to be in the log; 0 if there is none.
     line: u64,
     bar: ProgressBar,
 }
 
-impl Progress {
+impl ImportProgress {
     pub(super) fn new(file: &File, arguments: &ImportArgs) -> Self {
         let bar = match file.metadata().ok().filter(Metadata::is_file) {
             Some(metadata) => output::progress_bar("{bar:20} {percent}%  {msg}, {elapsed}", metadata.len()),
@@ -83,25 +83,25 @@ impl Progress {
         };
         Self {
             arguments: arguments.clone(),
-            pass: PassKind::Check,
+            pass: ImportPassKind::Check,
             has_read_all: false,
             notices: ImportNotices::default(),
-            summary: Summary::default(),
+            summary: ImportSummary::default(),
             line: 0,
             bar,
         }
     }
 
-    pub(super) fn begin(&mut self, pass: PassKind) {
+    pub(super) fn begin(&mut self, pass: ImportPassKind) {
         self.print_notices();
         self.pass = pass;
-        self.summary = Summary::default();
+        self.summary = ImportSummary::default();
     }
 
-    pub(super) fn read(&mut self, part: &Part) {
-        self.summary.skipped += part.reserved + part.stubs;
+    pub(super) fn record_read(&mut self, part: &ImportInputPart) {
+        self.summary.skipped += part.reserved + part.tombstones;
         self.summary.skipped_reserved += part.reserved;
-        self.summary.skipped_stubs += part.stubs;
+        self.summary.skipped_stubs += part.tombstones;
         let notes = &mut self.summary.notes;
         notes.formats.extend(&part.notes.formats);
         notes.without_subject += part.notes.without_subject;
@@ -119,7 +119,12 @@ impl Progress {
         self.summary.retains_all = retains_all;
     }
 
-    pub(super) fn passed(&mut self, operations: &[Operation], pool: &CandidatePool, unproven: &Unproven) {
+    pub(super) fn record_processed(
+        &mut self,
+        operations: &[ImportOperation],
+        pool: &DuplicateCandidatePool,
+        unproven: &UnprovenDuplicates,
+    ) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let yesterday = now.saturating_sub(DAY).as_micros();
         let summary = &mut self.summary;
@@ -128,21 +133,21 @@ impl Progress {
             if let Some(found) = operation.found {
                 summary.already_imported += 1;
                 summary.originals += u64::from(Some(found.time_micros) == operation.time_micros);
-                summary.erased_since += u64::from(found.kind == CandidateKind::Stub);
+                summary.erased_since += u64::from(found.kind == DuplicateCandidateKind::Tombstone);
             } else {
                 summary.imported += 1;
-                summary.without_original_time += u64::from(operation.mark == Mark::NoRoom);
+                summary.without_original_time += u64::from(operation.mark == ImportMarkHeader::NoRoom);
                 summary.maybe_repeated += u64::from(pool.has_lookalike(operation));
-                summary.in_erased_subjects += u64::from(pool.first_stub(operation).is_some());
+                summary.in_erased_subjects += u64::from(pool.first_tombstone(operation).is_some());
                 summary.older_than_a_day += u64::from(u128::from(operation.fingerprint.origin) < yesterday);
             }
-            if self.pass == PassKind::Append {
+            if self.pass == ImportPassKind::Append {
                 self.line = operation.line;
             }
         }
     }
 
-    pub(super) fn appended(&mut self, first_index: u64, last_index: u64) {
+    pub(super) fn record_appended(&mut self, first_index: u64, last_index: u64) {
         self.summary.first_index.get_or_insert(first_index);
         self.summary.last_index = Some(last_index);
     }
@@ -152,7 +157,7 @@ impl Progress {
         self.has_read_all && self.summary.imported > 0
     }
 
-    pub(super) fn has_guessed(&self, format: InputFormat) -> bool {
+    pub(super) fn has_guessed(&self, format: ImportFormat) -> bool {
         self.arguments.format.is_none() && self.summary.notes.formats.contains(&format)
     }
 
@@ -170,22 +175,22 @@ impl Progress {
     }
 
     /// After some operations were appended, the exit code must not mean that none was.
-    pub(super) fn failure(&self, error: Error) -> Failure {
+    pub(super) fn failure(&self, error: Error) -> CliError {
         let failure = if self.summary.first_index.is_none() || matches!(error, Error::Unknown { .. }) {
-            Failure::from(error)
+            CliError::from(error)
         } else {
-            Failure::failed(error)
+            CliError::failed(error)
         };
         failure.with_note(&self.how_to_continue())
     }
 
-    pub(super) fn interruption(&self, signal: &str) -> Failure {
-        Failure::stopped(signal).with_note(&self.how_to_continue())
+    pub(super) fn interruption(&self, signal: &str) -> CliError {
+        CliError::stopped(signal).with_note(&self.how_to_continue())
     }
 
     fn how_to_continue(&self) -> String {
         match self.line {
-            0 if self.pass == PassKind::Check => {
+            0 if self.pass == ImportPassKind::Check => {
                 "nothing was appended, and it is safe to run the same command again".to_owned()
             }
             0 => "it is safe to run the same command again".to_owned(),
@@ -196,15 +201,15 @@ impl Progress {
     }
 
     fn counts(&self) -> String {
-        let Summary {
+        let ImportSummary {
             imported,
             already_imported,
             skipped,
             ..
         } = &self.summary;
         match self.pass {
-            PassKind::Check => format!("{} checked", imported + already_imported + skipped),
-            PassKind::Append => {
+            ImportPassKind::Check => format!("{} checked", imported + already_imported + skipped),
+            ImportPassKind::Append => {
                 format!("{imported} imported, {already_imported} already imported, {skipped} skipped")
             }
         }
@@ -219,11 +224,11 @@ impl Progress {
         }
     }
 
-    pub(super) fn print_summary(&mut self, format: Format) -> Result<(), Failure> {
+    pub(super) fn print_summary(&mut self, format: OutputFormat) -> Result<(), CliError> {
         self.summary.seconds = self.bar.elapsed().as_secs_f64();
         self.summary.dry_run = self.arguments.dry_run;
         let summary = &self.summary;
-        Output::stdout().result(
+        BufferedStdout::stdout().result(
             format,
             summary,
             || summary.text(),
@@ -232,7 +237,7 @@ impl Progress {
     }
 }
 
-impl Summary {
+impl ImportSummary {
     fn text(&self) -> String {
         let verb = if self.dry_run {
             "would be imported"
@@ -266,8 +271,8 @@ impl Summary {
     }
 }
 
-/// Keeps the bar up to date. Without a terminal, it prints the counts whenever they have changed.
-pub(super) async fn show(progress: &RefCell<Progress>) -> Infallible {
+/// Keeps the progress bar up to date. Without a terminal, it prints the counts whenever they have changed.
+pub(super) async fn show(progress: &RefCell<ImportProgress>) -> Infallible {
     let bar = progress.borrow().bar.clone();
     let interval = if bar.is_hidden() {
         LINE_INTERVAL

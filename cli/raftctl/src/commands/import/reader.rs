@@ -14,11 +14,11 @@ use raftlog_client::Error;
 use tokio::sync::mpsc;
 
 use super::{
-    formats::{InputFormat, InputNotes, OutOfOrder, RecordDecoder},
-    operation::{Operation, Sequence},
+    formats::{ImportFormat, ImportInputNotes, ImportRecordDecoder, StreamOrderError},
+    operation::{ImportOperation, ImportSequencer},
     splitter::RecordSplitter,
 };
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 const BUFFER_BYTES: usize = 128 << 10;
 /// This many parts are read ahead, which fills the next submission.
@@ -28,33 +28,36 @@ const GZIP_FIRST_BYTE: u8 = 0x1f;
 
 /// The content of the records that have arrived together: one record, and at most [`BUFFER_BYTES`] more.
 #[derive(Debug, Default)]
-pub(super) struct Part {
-    pub(super) operations: Vec<Operation>,
+pub(super) struct ImportInputPart {
+    pub(super) operations: Vec<ImportOperation>,
     /// How far a file was read.
     pub(super) offset: u64,
     /// The number of skipped operations whose subject begins with `$`, and of other stores' system events.
     pub(super) reserved: u64,
-    pub(super) stubs: u64,
-    pub(super) notes: InputNotes,
+    pub(super) tombstones: u64,
+    pub(super) notes: ImportInputNotes,
     /// The last part says why the input ends. [`Error::Invalid`] is a bad line. Any other error also casts doubt on the lines before it.
     pub(super) end: Option<Result<(), Error>>,
 }
 
-pub(super) fn open(path: &Path) -> Result<File, Failure> {
+pub(super) fn open(path: &Path) -> Result<File, CliError> {
     let file = if path.as_os_str() == "-" {
         stdin().as_fd().try_clone_to_owned().map(File::from)
     } else {
         File::open(path)
     };
     file.map_err(|error| {
-        Failure::usage(format!(
+        CliError::usage(format!(
             "cannot read {}: {error}; give a file, or - for standard input",
             path.display()
         ))
     })
 }
 
-pub(super) fn start(file: Arc<File>, format: Option<InputFormat>) -> Result<mpsc::Receiver<Part>, Error> {
+pub(super) fn start(
+    file: Arc<File>,
+    format: Option<ImportFormat>,
+) -> Result<mpsc::Receiver<ImportInputPart>, Error> {
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
     let read = move || {
         let mut file = &*file;
@@ -77,12 +80,12 @@ pub(super) fn start(file: Arc<File>, format: Option<InputFormat>) -> Result<mpsc
 struct InputReader<'a> {
     source: Box<dyn Read + 'a>,
     splitter: RecordSplitter,
-    decoder: RecordDecoder,
-    sequence: Sequence,
+    decoder: ImportRecordDecoder,
+    sequencer: ImportSequencer,
 }
 
 impl<'a> InputReader<'a> {
-    fn new(source: impl Read + 'a, format: Option<InputFormat>) -> Self {
+    fn new(source: impl Read + 'a, format: Option<ImportFormat>) -> Self {
         let mut source = BufReader::with_capacity(BUFFER_BYTES, source);
         // The next read reports an error.
         let is_gzip = matches!(source.fill_buf(), Ok([GZIP_FIRST_BYTE, ..]));
@@ -93,14 +96,14 @@ impl<'a> InputReader<'a> {
                 Box::new(source)
             },
             splitter: RecordSplitter::default(),
-            decoder: RecordDecoder::new(format),
-            sequence: Sequence::default(),
+            decoder: ImportRecordDecoder::new(format),
+            sequencer: ImportSequencer::default(),
         }
     }
 
     /// Reads once, so that a slow pipe delays no operation that has arrived.
-    fn read_part(&mut self) -> Part {
-        let mut part = Part::default();
+    fn read_part(&mut self) -> ImportInputPart {
+        let mut part = ImportInputPart::default();
         let Err(error) = self.fill(&mut part) else {
             return part;
         };
@@ -109,7 +112,7 @@ impl<'a> InputReader<'a> {
             Error::Failed(format!(
                 "{place}: the input cannot be read: {error}; give a complete file of JSON, or its gzip"
             ))
-        } else if error.is::<OutOfOrder>() {
+        } else if error.is::<StreamOrderError>() {
             part.operations.clear();
             Error::Failed(format!("{place}: {error}"))
         } else {
@@ -118,7 +121,7 @@ impl<'a> InputReader<'a> {
         part
     }
 
-    fn fill(&mut self, part: &mut Part) -> anyhow::Result<()> {
+    fn fill(&mut self, part: &mut ImportInputPart) -> anyhow::Result<()> {
         let mut buffer = vec![0; BUFFER_BYTES];
         match self.source.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
@@ -136,15 +139,15 @@ impl<'a> InputReader<'a> {
         Ok(())
     }
 
-    fn add(&mut self, record: &[u8], part: &mut Part) -> anyhow::Result<()> {
+    fn add(&mut self, record: &[u8], part: &mut ImportInputPart) -> anyhow::Result<()> {
         for event in self.decoder.decode(record, &mut part.notes)? {
             if event.is_internal || event.printed.subject.starts_with('$') {
                 part.reserved += 1;
-            } else if event.printed.is_stub() {
-                part.stubs += 1;
+            } else if event.printed.is_tombstone() {
+                part.tombstones += 1;
             } else {
                 part.operations
-                    .push(self.sequence.add(self.splitter.line(), event)?);
+                    .push(self.sequencer.add(self.splitter.line(), event)?);
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const ADVICE: &str = "give --retain-all to every node and replicator, or set spec.replicator.retention.all on Kubernetes; \
                                  if the operations need not stay, import with --allow-dropping";
 
-/// Whether the first member that answers keeps all operations; `None` if none does.
+/// Whether the first member that responds keeps all operations; `None` if none does.
 pub(super) async fn retains_all(client: &Client) -> Option<bool> {
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {

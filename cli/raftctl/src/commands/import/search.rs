@@ -10,10 +10,10 @@ use raftlog_client::{Error, OperationLog, Selection};
 use raftlog_proto::FILTERS_MAX;
 
 use super::{
-    candidates::{CANDIDATES_MAX, Candidate, CandidatePool},
-    operation::Operation,
+    candidates::{CANDIDATES_MAX, DuplicateCandidate, DuplicateCandidatePool},
+    operation::ImportOperation,
 };
-use crate::kept::of_kept;
+use crate::retained::read_retained;
 
 const PAGE_OPERATIONS_MIN: usize = 16;
 const PAGE_OPERATIONS_MAX: usize = 2_048;
@@ -29,9 +29,9 @@ struct SubjectScan {
     next_index: u64,
 }
 
-pub(super) struct Search {
+pub(super) struct ImportDuplicateSearch {
     log: OperationLog,
-    pub(super) pool: CandidatePool,
+    pub(super) pool: DuplicateCandidatePool,
     /// All scans end at this index, so that they show the same moment. `None` if the next search has to ask for it.
     end: Option<u64>,
     /// The last operation that the log is known to have dropped.
@@ -46,11 +46,11 @@ pub(super) struct Search {
     subjects_kept: usize,
 }
 
-impl Search {
+impl ImportDuplicateSearch {
     pub(super) fn new(log: OperationLog) -> Self {
         Self {
             log,
-            pool: CandidatePool::default(),
+            pool: DuplicateCandidatePool::default(),
             end: None,
             dropped_through: 0,
             own: Vec::new(),
@@ -78,7 +78,7 @@ impl Search {
     }
 
     /// Sets `found` of those operations whose original or exact copy the log has.
-    pub(super) async fn find_all(&mut self, operations: &mut [Operation]) -> Result<(), Error> {
+    pub(super) async fn find_all(&mut self, operations: &mut [ImportOperation]) -> Result<(), Error> {
         while let Some(first) = operations.first() {
             let end = self.end(&first.subject).await?;
             if end == 0 {
@@ -112,11 +112,11 @@ impl Search {
                 .read_selected(selection.clone().from_index(from))
                 .collect()
         };
-        let (history, _) = of_kept(1, read).await?;
+        let (history, _) = read_retained(1, read).await?;
         Ok(*self.end.insert(history.searched_through))
     }
 
-    fn add_scans(&mut self, operations: &[Operation]) {
+    fn add_scans(&mut self, operations: &[ImportOperation]) {
         let mut new = BTreeMap::new();
         for operation in operations {
             let hash = operation.fingerprint.subject;
@@ -154,7 +154,11 @@ impl Search {
         self.subjects_kept = self.scan_of.len();
     }
 
-    async fn find(&mut self, wanted: &Operation, end: u64) -> Result<Option<Candidate>, Error> {
+    async fn find(
+        &mut self,
+        wanted: &ImportOperation,
+        end: u64,
+    ) -> Result<Option<DuplicateCandidate>, Error> {
         let key = self.scan_of[&wanted.fingerprint.subject];
         loop {
             if let Some(found) = self.pool.claim_equal(wanted) {
@@ -205,7 +209,7 @@ impl Search {
                 if !is_own && logged.subject.is_empty() == scan.subjects.is_empty() {
                     self.pool.add(logged);
                 }
-                // Names protect only the beginnings of submissions, so the search must not end within one.
+                // The name of a submission deduplicates only its beginning, so the search must not end within a submission.
                 if logged.index == end && logged.submission_continues {
                     self.end = None;
                 }

@@ -2,11 +2,11 @@
 
 use anyhow::{Result, bail, ensure};
 
-use crate::json_fields::Quoting;
+use crate::json_fields::JsonStringState;
 
 /// JSON takes up to six bytes for a byte of data, and raftctl prints the 1 MiB of an operation under two names.
 const RECORD_BYTES_MAX: usize = 16 << 20;
-/// Joined files have one at the beginning of each.
+/// Concatenated files have a byte-order mark at the beginning of each.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) struct RecordSplitter {
     record: Vec<u8>,
     /// The number of open braces in the record.
     depth: usize,
-    quoting: Quoting,
+    quoting: JsonStringState,
     is_in_array: bool,
     /// The number of the record in its array, from 1.
     element: u64,
@@ -111,14 +111,14 @@ impl RecordSplitter {
         Ok(())
     }
 
-    /// Returns whether the record ends. No string has a line end, so the parser will refuse a record that ends there.
+    /// Returns whether the record ends. No string has a line end, so the parser will reject a record that ends there.
     fn continue_object(&mut self, byte: u8) -> bool {
         self.record.push(byte);
         self.quoting = self.quoting.after(byte as char);
         match (self.quoting, byte) {
-            (Quoting::Outside, b'{') => self.depth += 1,
-            (Quoting::Outside, b'}') => self.depth -= 1,
-            (Quoting::Inside, b'\n') => return true,
+            (JsonStringState::Outside, b'{') => self.depth += 1,
+            (JsonStringState::Outside, b'}') => self.depth -= 1,
+            (JsonStringState::Inside, b'\n') => return true,
             _ => {}
         }
         self.depth == 0

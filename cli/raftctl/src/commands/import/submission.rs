@@ -3,11 +3,14 @@
 use raftlog_client::{Append, AppendError, Client, Error};
 use raftlog_proto::reason;
 
-use super::operation::Operation;
+use super::operation::ImportOperation;
 
 /// Appends at least one operation, and returns the index of the first. Returns `None` if another run has used the name for a submission
 /// that may end elsewhere.
-pub(super) async fn append(client: &Client, operations: &mut [&mut Operation]) -> Result<Option<u64>, Error> {
+pub(super) async fn append(
+    client: &Client,
+    operations: &mut [&mut ImportOperation],
+) -> Result<Option<u64>, Error> {
     loop {
         match attempt(client, operations).await {
             // A cluster below feature level 5 has less room for headers. Version 0.3.0 calls the operation invalid.
@@ -25,7 +28,7 @@ pub(super) async fn append(client: &Client, operations: &mut [&mut Operation]) -
     }
 }
 
-async fn attempt(client: &Client, operations: &[&mut Operation]) -> Result<Option<u64>, AppendError> {
+async fn attempt(client: &Client, operations: &[&mut ImportOperation]) -> Result<Option<u64>, AppendError> {
     let first = operations.first().expect("a submission has an operation");
     let name = format!("raftctl-import-{:032x}", first.id);
     let append = Append::new(operations.iter().map(|operation| operation.to_new()));

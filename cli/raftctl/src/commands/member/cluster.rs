@@ -6,15 +6,15 @@ use raftlog_client::{Client, Endpoint};
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 use tokio::task::JoinSet;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
-/// Time limit for the answer of a node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for the response of a node.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before all nodes are asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Finds the leader and returns its status.
-pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<NodeStatus, Failure> {
+pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<NodeStatus, CliError> {
     let deadline = Instant::now() + timeout;
     loop {
         let statuses = fetch_statuses(client).await;
@@ -23,21 +23,21 @@ pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<
         }
         if Instant::now() + RETRY_DELAY >= deadline {
             let endpoints: Vec<String> = client.endpoints().iter().map(ToString::to_string).collect();
-            return Err(Failure::refused(no_leader(&endpoints.join(", "), &statuses)));
+            return Err(CliError::rejected(no_leader(&endpoints.join(", "), &statuses)));
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-pub(super) async fn status_of(client: &Client, node: &Endpoint) -> Result<NodeStatus, Failure> {
-    Ok(client.status_of(node, ANSWER_TIMEOUT).await?)
+pub(super) async fn status_of(client: &Client, node: &Endpoint) -> Result<NodeStatus, CliError> {
+    Ok(client.status_of(node, RESPONSE_TIMEOUT).await?)
 }
 
 async fn fetch_statuses(client: &Client) -> Vec<NodeStatus> {
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
         let client = client.clone();
-        requests.spawn(async move { client.status_of(&endpoint, ANSWER_TIMEOUT).await });
+        requests.spawn(async move { client.status_of(&endpoint, RESPONSE_TIMEOUT).await });
     }
     requests
         .join_all()
@@ -97,7 +97,7 @@ async fn find_status(
     is_wanted: impl Fn(&NodeStatus) -> bool,
 ) -> Option<NodeStatus> {
     if let Ok(endpoint) = Endpoint::parse(address)
-        && let Ok(status) = client.status_of(&endpoint, ANSWER_TIMEOUT).await
+        && let Ok(status) = client.status_of(&endpoint, RESPONSE_TIMEOUT).await
         && is_wanted(&status)
     {
         return Some(status);
@@ -105,7 +105,7 @@ async fn find_status(
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
         let client = client.clone();
-        requests.spawn(async move { client.probe_member(&endpoint, id, ANSWER_TIMEOUT).await });
+        requests.spawn(async move { client.probe_member(&endpoint, id, RESPONSE_TIMEOUT).await });
     }
     requests.join_all().await.into_iter().flatten().find(is_wanted)
 }

@@ -74,13 +74,13 @@ impl ConfigurationView {
 
 /// The difference that a command makes, or would make without `--dry-run`.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub(super) struct ChangeView {
+pub(super) struct MembershipChangeView {
     pub(super) dry_run: bool,
     pub(super) before: ConfigurationView,
     pub(super) after: ConfigurationView,
 }
 
-impl ChangeView {
+impl MembershipChangeView {
     pub(super) fn new(before: &Configuration, after: &Configuration, dry_run: bool) -> Self {
         Self {
             dry_run,
@@ -126,7 +126,7 @@ mod tests {
         let before = configuration(0, &[(3, true), (1, true), (2, true), (6, false)]);
         let after = configuration(9, &[(1, true), (2, true), (3, true), (6, true)]);
         assert_eq!(
-            ChangeView::new(&before, &after, true).text(),
+            MembershipChangeView::new(&before, &after, true).text(),
             "before: voters 1, 2, 3; quorum 2 of 3, 1 may fail; learners 6\n\
              after (not changed: dry run): voters 1, 2, 3, 6; quorum 3 of 4, 1 may fail"
         );

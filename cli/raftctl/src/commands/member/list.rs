@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use super::configuration::{ConfigurationView, configuration_of};
 use crate::{
-    common::Common,
-    failure::Failure,
-    output::{Output, fitting_table, table, terminal_width},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, fitting_table, table, terminal_width},
     text,
 };
 
@@ -21,12 +21,12 @@ struct MemberList {
     learners: Vec<u32>,
     quorum: usize,
     feature_level: u32,
-    members: Vec<MemberView>,
+    members: Vec<MemberListRow>,
 }
 
 /// A member, as the leader sees it.
 #[derive(Serialize, Debug, PartialEq, Eq)]
-struct MemberView {
+struct MemberListRow {
     node: u32,
     member_id: String,
     role: &'static str,
@@ -43,7 +43,7 @@ struct MemberView {
 }
 
 /// Prints all members as the leader sees them.
-pub(super) fn print(common: &Common, status: &NodeStatus) -> Result<(), Failure> {
+pub(super) fn print(common: &CommandContext, status: &NodeStatus) -> Result<(), CliError> {
     let configuration = configuration_of(status);
     let ConfigurationView {
         version,
@@ -62,11 +62,11 @@ pub(super) fn print(common: &Common, status: &NodeStatus) -> Result<(), Failure>
         members: members(status, &configuration),
     };
     let render = || render(&list, terminal_width());
-    Output::stdout().result(common.output, &list, render, || raw(&list))
+    BufferedStdout::stdout().result(common.output, &list, render, || raw(&list))
 }
 
-fn members(status: &NodeStatus, configuration: &v1::Configuration) -> Vec<MemberView> {
-    let mut members: Vec<MemberView> = configuration
+fn members(status: &NodeStatus, configuration: &v1::Configuration) -> Vec<MemberListRow> {
+    let mut members: Vec<MemberListRow> = configuration
         .members
         .iter()
         .map(|member| view(status, configuration, member))
@@ -75,7 +75,7 @@ fn members(status: &NodeStatus, configuration: &v1::Configuration) -> Vec<Member
     members
 }
 
-fn view(status: &NodeStatus, configuration: &v1::Configuration, member: &v1::Member) -> MemberView {
+fn view(status: &NodeStatus, configuration: &v1::Configuration, member: &v1::Member) -> MemberListRow {
     let id = member.member_id;
     let progress = status.progress.iter().find(|progress| progress.member_id == id);
     let is_leader = id == status.member_id;
@@ -84,7 +84,7 @@ fn view(status: &NodeStatus, configuration: &v1::Configuration, member: &v1::Mem
         None if is_leader => (status.feature_level_min, status.feature_level_max),
         None => (0, 0),
     };
-    MemberView {
+    MemberListRow {
         node: member.node,
         member_id: text::id(id),
         role: role(is_leader, configuration, member),

@@ -13,15 +13,15 @@ use raftlog_health::member::promotion_obstacle;
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
 use crate::{
-    common::{Common, node_address},
-    failure::Failure,
+    common::{CommandContext, node_address},
+    failure::CliError,
     flags::duration,
     listening,
-    output::Output,
+    output::BufferedStdout,
     text,
 };
 use cluster::{leader_status, member_status, status_of};
-use configuration::{ChangeView, configuration_of};
+use configuration::{MembershipChangeView, configuration_of};
 use selector::MemberSelector;
 
 /// Interval between requests to the leader while a new member catches up.
@@ -47,7 +47,7 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "HOST:PORT", value_parser = node_address)]
         node: Endpoint,
         #[command(flatten)]
-        change: MemberChange,
+        change: MemberChangeFlags,
     },
     /// Promote a learner to a voter
     ///
@@ -57,7 +57,7 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "MEMBER")]
         member: MemberSelector,
         #[command(flatten)]
-        change: MemberChange,
+        change: MemberChangeFlags,
     },
     /// Remove a member
     Remove {
@@ -65,7 +65,7 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "MEMBER")]
         member: MemberSelector,
         #[command(flatten)]
-        change: MemberChange,
+        change: MemberChangeFlags,
     },
     /// Replace a voter with a new node
     ///
@@ -78,7 +78,7 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "HOST:PORT", value_parser = node_address)]
         with: Option<Endpoint>,
         #[command(flatten)]
-        change: MemberChange,
+        change: MemberChangeFlags,
     },
 }
 
@@ -96,7 +96,7 @@ impl MemberCommand {
 
 /// Flags of all commands that change the membership.
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct MemberChange {
+pub(crate) struct MemberChangeFlags {
     /// Change nothing, and print the members and the quorum before and after the change
     #[arg(long)]
     dry_run: bool,
@@ -108,10 +108,10 @@ pub(crate) struct MemberChange {
     timeout: Duration,
 }
 
-pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, command: MemberCommand) -> Result<(), CliError> {
     match command {
         MemberCommand::List { timeout } => {
-            let status = leader_status(&common.client_within(timeout)?, timeout).await?;
+            let status = leader_status(&common.client_with_timeout(timeout)?, timeout).await?;
             list::print(common, &status)
         }
         MemberCommand::Add { node, change } => {
@@ -125,10 +125,10 @@ pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), F
             if !learner.voter && !change.force && !change.dry_run {
                 match update.wait_for_learner(&learner).await? {
                     LearnerState::Ready(leader) => update.status = *leader,
-                    // The leader refuses the promotion.
+                    // The leader rejects the promotion.
                     LearnerState::Behind => {}
                     LearnerState::NotReady(why) => {
-                        return Err(Failure::refused(format!(
+                        return Err(CliError::rejected(format!(
                             "{why}; it stays a learner: run this command again once it is ready, or add --force"
                         )));
                     }
@@ -149,7 +149,7 @@ pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), F
 }
 
 /// Rejects a node that does not support the feature level of the cluster, as it could never follow the leader.
-fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), Failure> {
+fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), CliError> {
     // Versions without feature levels report 0, which stands for level 1.
     let level = cluster.max(1);
     let min = node.feature_level_min.max(1);
@@ -162,13 +162,13 @@ fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(
         if !(1..level).contains(&replicator) {
             return Ok(());
         }
-        return Err(Failure::refused(format!(
+        return Err(CliError::rejected(format!(
             "the replicator of node {} at {address} supports feature level {replicator}, and the cluster is at {level}: upgrade it to \
                  the version of its node",
             node.node
         )));
     }
-    Err(Failure::refused(format!(
+    Err(CliError::rejected(format!(
         "node {} at {address} supports feature level {}, and the cluster is at {level}: upgrade the node to a version that \
              supports level {level}",
         node.node,
@@ -188,8 +188,8 @@ enum LearnerState {
 
 /// A command that changes the membership.
 struct MembershipUpdate<'a> {
-    common: &'a Common,
-    arguments: MemberChange,
+    common: &'a CommandContext,
+    arguments: MemberChangeFlags,
     client: Client,
     /// The status of the leader when the command started.
     status: NodeStatus,
@@ -197,8 +197,8 @@ struct MembershipUpdate<'a> {
 }
 
 impl<'a> MembershipUpdate<'a> {
-    async fn begin(common: &'a Common, arguments: MemberChange) -> Result<Self, Failure> {
-        let client = common.client_within(arguments.timeout)?;
+    async fn begin(common: &'a CommandContext, arguments: MemberChangeFlags) -> Result<Self, CliError> {
+        let client = common.client_with_timeout(arguments.timeout)?;
         let deadline = Instant::now() + arguments.timeout;
         let status = leader_status(&client, arguments.timeout).await?;
         Ok(Self {
@@ -218,13 +218,13 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// The member that a node would become; fails if it cannot join.
-    async fn new_member(&self, address: &Endpoint) -> Result<v1::Member, Failure> {
+    async fn new_member(&self, address: &Endpoint) -> Result<v1::Member, CliError> {
         let nothing_changed = "nothing was changed; give the client address of a running node";
         listening::wait_for(address, START_TIMEOUT).await;
         let status = status_of(&self.client, address).await;
         let status = status.map_err(|failure| failure.with_note(nothing_changed))?;
         if status.cluster_id != 0 && status.cluster_id != self.status.cluster_id {
-            return Err(Failure::failed(format!(
+            return Err(CliError::failed(format!(
                 "node {} at {address} belongs to another cluster, {:016x}: if you can lose its copy of that cluster's operations, start it \
                  with an empty data directory",
                 status.node, status.cluster_id
@@ -235,7 +235,7 @@ impl<'a> MembershipUpdate<'a> {
             !member.voter && member.node == status.node && member.member_id != status.member_id
         };
         if let Some(learner) = self.members().iter().find(is_predecessor) {
-            return Err(Failure::failed(self.number_in_use(learner, address).await));
+            return Err(CliError::failed(self.number_in_use(learner, address).await));
         }
         Ok(v1::Member {
             member_id: status.member_id,
@@ -285,7 +285,7 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// Makes the changes in one step, and prints the configuration before and after.
-    async fn apply(self, changes: Vec<Change>) -> Result<(), Failure> {
+    async fn apply(self, changes: Vec<Change>) -> Result<(), CliError> {
         let before = configuration_of(&self.status);
         let request = self.request(before.version, changes);
         let after = self.client.change_membership(request).await?;
@@ -305,9 +305,9 @@ impl<'a> MembershipUpdate<'a> {
         }
     }
 
-    fn print(&self, before: &v1::Configuration, after: &v1::Configuration) -> Result<(), Failure> {
-        let change = ChangeView::new(before, after, self.arguments.dry_run);
-        Output::stdout().result(
+    fn print(&self, before: &v1::Configuration, after: &v1::Configuration) -> Result<(), CliError> {
+        let change = MembershipChangeView::new(before, after, self.arguments.dry_run);
+        BufferedStdout::stdout().result(
             self.common.output,
             &change,
             || change.text(),
@@ -317,16 +317,16 @@ impl<'a> MembershipUpdate<'a> {
 
     /// Adds the new member as a learner, waits until it has caught up, and exchanges it for the old member in one
     /// step.
-    async fn replace(self, member: &MemberSelector, with: Option<Endpoint>) -> Result<(), Failure> {
+    async fn replace(self, member: &MemberSelector, with: Option<Endpoint>) -> Result<(), CliError> {
         let before = configuration_of(&self.status);
         let old = member.find(self.members(), |member| member.voter)?.clone();
         let address = match with {
             Some(endpoint) => endpoint,
-            None => Endpoint::parse(&old.client_address).map_err(Failure::failed)?,
+            None => Endpoint::parse(&old.client_address).map_err(CliError::failed)?,
         };
         let new = self.new_member(&address).await?;
         if new.member_id == old.member_id {
-            return Err(Failure::failed(format!(
+            return Err(CliError::failed(format!(
                 "node {} at {address} is still member {:016x}: if you can lose the operations that no other member has, start it with an \
                  empty data directory, or give the address of the node that replaces it",
                 old.node, old.member_id
@@ -334,7 +334,7 @@ impl<'a> MembershipUpdate<'a> {
         }
         let is_voter = |member: &&v1::Member| member.voter && member.member_id == new.member_id;
         if let Some(voter) = self.members().iter().find(is_voter) {
-            return Err(Failure::failed(format!(
+            return Err(CliError::failed(format!(
                 "node {} at {address} is already a voter: give the address of a new node, or only remove node {}",
                 voter.node, old.node
             )));
@@ -358,7 +358,7 @@ impl<'a> MembershipUpdate<'a> {
         let added = self.client.change_membership(request).await?;
         if !self.arguments.force {
             let failed = |why: &str| {
-                Err(Failure::failed(format!(
+                Err(CliError::failed(format!(
                     "member {new_id:016x} was added as a learner but {why}: see `raftctl member list`, then run this command again, or \
                      undo it with `raftctl member remove {new_id:016x}`"
                 )))
@@ -375,7 +375,7 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// Waits until the learner has caught up and is ready, or until the time limit.
-    async fn wait_for_learner(&self, learner: &v1::Member) -> Result<LearnerState, Failure> {
+    async fn wait_for_learner(&self, learner: &v1::Member) -> Result<LearnerState, CliError> {
         let id = learner.member_id;
         let report_at = Instant::now() + REPORT_AFTER;
         let mut is_reported = false;
@@ -400,7 +400,7 @@ impl<'a> MembershipUpdate<'a> {
     }
 
     /// A learner that gives no status here is left to the leader's own check.
-    async fn learner_state(&self, learner: &v1::Member, timeout: Duration) -> Result<LearnerState, Failure> {
+    async fn learner_state(&self, learner: &v1::Member, timeout: Duration) -> Result<LearnerState, CliError> {
         let leader = leader_status(&self.client, timeout).await?;
         let has_caught_up = |it: &v1::MemberProgress| it.member_id == learner.member_id && it.caught_up;
         if !leader.progress.iter().any(has_caught_up) {
@@ -417,7 +417,7 @@ impl<'a> MembershipUpdate<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::REFUSED;
+    use crate::failure::REJECTED;
 
     #[test]
     fn node_without_the_feature_level_of_the_cluster_is_rejected() {
@@ -444,10 +444,10 @@ mod tests {
                 "{min} to {max} in a cluster at {cluster}"
             );
         }
-        let Err(Failure::Exit { code, message }) = check_levels(2, &address, &node(1, 1)) else {
+        let Err(CliError::Exit { code, message }) = check_levels(2, &address, &node(1, 1)) else {
             panic!("the node was accepted")
         };
-        assert_eq!(code, REFUSED);
+        assert_eq!(code, REJECTED);
         assert_eq!(
             message,
             "node 6 at 127.0.0.1:5006 supports feature level 1, and the cluster is at 2: upgrade the node to a version that \

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use anyhow::bail;
 use raftlog_proto::v1::Member;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// The argument that selects a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl MemberSelector {
         &self,
         members: &'a [Member],
         fits: impl Fn(&Member) -> bool,
-    ) -> Result<&'a Member, Failure> {
+    ) -> Result<&'a Member, CliError> {
         let selected: Vec<&Member> = members
             .iter()
             .filter(|member| match self {
@@ -59,7 +59,7 @@ impl MemberSelector {
         let fitting: Vec<&Member> = selected.iter().copied().filter(|member| fits(member)).collect();
         match (selected.as_slice(), fitting.as_slice()) {
             ([only], _) | (_, [only]) => Ok(only),
-            ([], _) => Err(Failure::failed(format!(
+            ([], _) => Err(CliError::failed(format!(
                 "{self} is not a member of the cluster: see `raftctl member list`"
             ))),
             _ => {
@@ -67,7 +67,7 @@ impl MemberSelector {
                     .iter()
                     .map(|member| format!("{:016x}", member.member_id))
                     .collect();
-                Err(Failure::failed(format!(
+                Err(CliError::failed(format!(
                     "{self} stands for {} members: give one of the member IDs {}",
                     ids.len(),
                     ids.join(", ")
@@ -126,7 +126,7 @@ mod tests {
             (MemberSelector::Id(7), "member 0000000000000007 is not a member"),
             (MemberSelector::Node(3), "0000000000000003, 0000000000000009"),
         ] {
-            let Err(Failure::Exit { message, .. }) = find(selector, None) else {
+            let Err(CliError::Exit { message, .. }) = find(selector, None) else {
                 panic!("{selector} was found")
             };
             assert!(message.contains(expected), "{message}");

@@ -7,9 +7,9 @@ use raftlog_executors::STATE_HEADER_BYTES;
 use raftlog_raft::membership::Member;
 use serde::Serialize;
 
-use crate::common::Common;
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::common::CommandContext;
+use crate::failure::CliError;
+use crate::output::BufferedStdout;
 use crate::{attributes, text};
 
 #[derive(Serialize)]
@@ -32,11 +32,11 @@ struct SnapshotView {
     last_log_index: u64,
     last_log_term: u64,
     configuration_version: u64,
-    members: Vec<MemberView>,
+    members: Vec<SnapshotMemberView>,
     sessions: usize,
     idempotency_keys: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovered_from: Option<Parent>,
+    recovered_from: Option<SnapshotParentView>,
     /// Size of the replicator's state.
     state_bytes: u64,
     /// Whether the executor has its own state. Otherwise nothing of the operations is in the file, except their number and hash.
@@ -50,7 +50,7 @@ struct SnapshotView {
 }
 
 #[derive(Serialize)]
-struct MemberView {
+struct SnapshotMemberView {
     node: u32,
     member_id: String,
     role: &'static str,
@@ -59,16 +59,16 @@ struct MemberView {
 }
 
 #[derive(Serialize)]
-struct Parent {
+struct SnapshotParentView {
     cluster_id: String,
     index: u64,
     running_hash: String,
 }
 
 /// Prints the content of a file that was read and checked.
-pub(super) fn print(common: &Common, file: &Path, saved: &SavedSnapshot) -> Result<(), Failure> {
+pub(super) fn print(common: &CommandContext, file: &Path, saved: &SavedSnapshot) -> Result<(), CliError> {
     let view = SnapshotView::new(file, saved);
-    Output::stdout().result(common.output, &view, || view.text(), || view.index.to_string())
+    BufferedStdout::stdout().result(common.output, &view, || view.text(), || view.index.to_string())
 }
 
 impl SnapshotView {
@@ -91,10 +91,10 @@ impl SnapshotView {
             last_log_index: saved.last.index.0,
             last_log_term: saved.last.term.0,
             configuration_version: saved.configuration.version.0,
-            members: members.iter().map(MemberView::new).collect(),
+            members: members.iter().map(SnapshotMemberView::new).collect(),
             sessions: saved.sessions,
             idempotency_keys: saved.keys,
-            recovered_from: saved.parent.map(|parent| Parent {
+            recovered_from: saved.parent.map(|parent| SnapshotParentView {
                 cluster_id: parent.cluster.to_string(),
                 index: parent.operation_index.0,
                 running_hash: format!("{:016x}", parent.running_hash),
@@ -175,7 +175,7 @@ impl SnapshotView {
     }
 }
 
-impl MemberView {
+impl SnapshotMemberView {
     fn new(member: &Member) -> Self {
         Self {
             node: member.node,

@@ -15,7 +15,7 @@ use clap::Subcommand;
 
 use raftlog_core::SavedSnapshot;
 
-use crate::{common::Common, failure::Failure, flags::duration, output::transfer_bar};
+use crate::{common::CommandContext, failure::CliError, flags::duration, output::transfer_bar};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -42,10 +42,10 @@ pub(crate) enum SnapshotCommand {
     ///
     /// The last resort after the loss of all nodes: the directory belongs to the only voter of a new cluster, and all operations
     /// after the snapshot are lost. The command describes the loss and asks for confirmation.
-    Restore(restore::RestoreArgs),
+    Restore(restore::SnapshotRestoreArgs),
 }
 
-pub(crate) async fn run(common: &Common, command: SnapshotCommand) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, command: SnapshotCommand) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Save { file, timeout } => {
             save::save(common, &file, timeout).await?;
@@ -60,10 +60,10 @@ pub(crate) async fn run(common: &Common, command: SnapshotCommand) -> Result<(),
 }
 
 /// Reads and checks a whole snapshot file.
-fn open(file: &Path) -> Result<SavedSnapshot, Failure> {
+fn open(file: &Path) -> Result<SavedSnapshot, CliError> {
     let length = file.metadata().map_or(0, |metadata| metadata.len());
-    let bar = transfer_bar("checking", length);
-    let opened = SavedSnapshot::open(file, &mut |bytes| bar.set_position(bytes));
-    bar.finish_and_clear();
-    opened.map_err(Failure::failed)
+    let exclusion = transfer_bar("checking", length);
+    let opened = SavedSnapshot::open(file, &mut |bytes| exclusion.set_position(bytes));
+    exclusion.finish_and_clear();
+    opened.map_err(CliError::failed)
 }

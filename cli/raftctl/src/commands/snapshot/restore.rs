@@ -11,14 +11,14 @@ use raftlog_storage::FileDisk;
 
 use super::{consumers, open};
 use crate::{
-    commands::new_directory::{NewDirectory, RestoredView},
-    common::Common,
-    failure::Failure,
-    output::{Format, Output},
+    commands::new_directory::{RestoreDestination, RestoredDirectoryView},
+    common::CommandContext,
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat},
 };
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct RestoreArgs {
+pub(crate) struct SnapshotRestoreArgs {
     /// Saved snapshot
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -43,8 +43,8 @@ pub(crate) struct RestoreArgs {
 }
 
 /// Creates the data directory.
-pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Failure> {
-    let directory = NewDirectory {
+pub(super) fn restore(common: &CommandContext, arguments: &SnapshotRestoreArgs) -> Result<(), CliError> {
+    let directory = RestoreDestination {
         path: &arguments.data_dir,
         node: arguments.id,
         peer_address: arguments.peer_address.as_ref(),
@@ -56,8 +56,8 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
     let node = directory.member(id, members, arguments.file.display())?;
     directory.check_empty()?;
     consumers::warn_of_stalls(&saved);
-    if common.output == Format::Table || arguments.dry_run {
-        let mut output = Output::stdout();
+    if common.output == OutputFormat::Table || arguments.dry_run {
+        let mut output = BufferedStdout::stdout();
         output.line(&plan(arguments, &saved, &node))?;
         if arguments.dry_run {
             output.line("Nothing was changed. Give --yes instead of --dry-run to create the directory.")?;
@@ -66,18 +66,18 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
         output.flush()?;
     }
     if !arguments.yes {
-        directory.ask(common.output, "what will be lost", Failure::failed)?;
+        directory.prompt(common.output, "what will be lost", CliError::failed)?;
     }
     let address = node.client_address.clone();
     let written = FileDisk::open(directory.path)
-        .map_err(Failure::failed)
+        .map_err(CliError::failed)
         .and_then(|mut disk| {
             saved
                 .restore(&mut disk, node, &mut rand::rng())
-                .map_err(Failure::failed)
+                .map_err(CliError::failed)
         });
     let alone = written.map_err(|failure| directory.incomplete(failure))?;
-    let view = RestoredView {
+    let view = RestoredDirectoryView {
         data_dir: arguments.data_dir.display().to_string(),
         node: arguments.id,
         member_id: alone.member.to_string(),
@@ -94,8 +94,8 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
 }
 
 /// Describes the content of the snapshot, the loss, and the steps to confirm.
-fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String {
-    let RestoreArgs { file, data_dir, .. } = arguments;
+fn plan(arguments: &SnapshotRestoreArgs, saved: &SavedSnapshot, node: &Member) -> String {
+    let SnapshotRestoreArgs { file, data_dir, .. } = arguments;
     let SavedSnapshot {
         cluster,
         position,

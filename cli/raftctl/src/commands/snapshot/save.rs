@@ -17,14 +17,14 @@ use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{Manifest, Saving, Whole};
 use tonic::{Code, Status};
 
-use super::{consumers, standard_output::Printing};
-use crate::{common::Common, failure::Failure, output::transfer_bar};
+use super::{consumers, standard_output::SnapshotStdoutWriter};
+use crate::{common::CommandContext, failure::CliError, output::transfer_bar};
 
 /// Number of snapshots that the node may replace during their download before the command fails.
 const ATTEMPTS_MAX: u32 = 5;
 /// Delay before an interrupted download continues.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The cluster answers the acknowledgements of workers before it has committed them in a checkpoint. Acknowledgements from before the
+/// The cluster responds to the acknowledgements of workers before it has committed them in a checkpoint. Acknowledgements from before the
 /// command get this long to be committed.
 const CHECKPOINT_WAIT: Duration = CHECKPOINT_INTERVAL.saturating_mul(3);
 
@@ -35,18 +35,21 @@ enum DownloadError {
 }
 
 /// The destination of a snapshot.
-enum Target {
+enum SnapshotSaveTarget {
     File(Box<Saving>),
-    StandardOutput(Box<Printing>),
+    StandardOutput(Box<SnapshotStdoutWriter>),
     /// For the replicated state, which every node holds in memory too.
     Memory(Vec<u8>),
 }
 
-impl Target {
+impl SnapshotSaveTarget {
     /// Returns the offset from which data are needed.
     fn begin(file: &Path, manifest: &Manifest) -> anyhow::Result<(Self, u64)> {
         if is_standard_output(file) {
-            Ok((Self::StandardOutput(Box::new(Printing::begin(manifest)?)), 0))
+            Ok((
+                Self::StandardOutput(Box::new(SnapshotStdoutWriter::begin(manifest)?)),
+                0,
+            ))
         } else {
             let (saving, offset) = Saving::begin(file, manifest).map_err(|error| anyhow!("{error}"))?;
             Ok((Self::File(Box::new(saving)), offset))
@@ -79,19 +82,19 @@ pub(super) fn is_standard_output(file: &Path) -> bool {
 }
 
 /// Saves a new snapshot to `file`.
-pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Result<(), Failure> {
-    check_target(file).map_err(Failure::failed)?;
-    let client = common.client_within(timeout)?;
+pub(super) async fn save(common: &CommandContext, file: &Path, timeout: Duration) -> Result<(), CliError> {
+    check_target(file).map_err(CliError::failed)?;
+    let client = common.client_with_timeout(timeout)?;
     tokio::time::sleep(CHECKPOINT_WAIT).await;
     let mut attempts = 1;
     loop {
         let (taken, endpoint) = client.take_snapshot().await?;
         let manifest = taken.snapshot.map(manifest_of).ok_or_else(|| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "{endpoint} answered without a snapshot: check that it is a node of this version"
             ))
         })?;
-        let source = Source {
+        let source = RemoteSnapshot {
             client: &client,
             from: &endpoint,
             manifest: &manifest,
@@ -101,13 +104,13 @@ pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Res
             Ok(()) => return Ok(()),
             Err(DownloadError::Replaced(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
             Err(DownloadError::Replaced(why)) => {
-                return Err(Failure::failed(format!(
+                return Err(CliError::failed(format!(
                     "cannot save {}: {endpoint} replaced the snapshot {attempts} times during the download ({why}); use a faster \
                      connection and no load balancer, or copy the newest file 'snapshot-*' from its data directory",
                     file.display()
                 )));
             }
-            Err(DownloadError::Failed(why)) => return Err(Failure::failed(why)),
+            Err(DownloadError::Failed(why)) => return Err(CliError::failed(why)),
         }
     }
 }
@@ -145,7 +148,7 @@ fn manifest_of(snapshot: v1::SnapshotManifest) -> Manifest {
 
 /// A snapshot at a node, and the file that it is for.
 #[derive(Clone, Copy)]
-struct Source<'a> {
+struct RemoteSnapshot<'a> {
     client: &'a Client,
     from: &'a Endpoint,
     manifest: &'a Manifest,
@@ -154,39 +157,44 @@ struct Source<'a> {
 
 /// Data that replace as many bytes at the end of a snapshot.
 #[derive(Default)]
-struct Ending {
+struct SnapshotTailPatch {
     data: Bytes,
     /// The bits by which that changes the CRC of the snapshot. A CRC is linear, so they do not depend on the earlier data.
     crc_change: u32,
 }
 
-impl Source<'_> {
+impl RemoteSnapshot<'_> {
     /// Saves the snapshot, with the positions of the `caught_up` consumers at its last operation.
     async fn save(self, caught_up: &[String]) -> Result<(), DownloadError> {
-        let ending = self.ending(caught_up).await?.unwrap_or_default();
+        let ending = self.tail_patch(caught_up).await?.unwrap_or_default();
         let mut manifest = self.manifest.clone();
         manifest.whole.crc ^= ending.crc_change;
-        let begun = tokio::task::block_in_place(|| Target::begin(self.file, &manifest));
+        let begun = tokio::task::block_in_place(|| SnapshotSaveTarget::begin(self.file, &manifest));
         let (target, offset) = begun.map_err(DownloadError::Failed)?;
         let target = download(self, target, offset, &ending.data).await?;
         tokio::task::block_in_place(|| target.finish()).map_err(DownloadError::Failed)
     }
 
     /// Downloads the replicated state and changes it. That comes first, because a file begins with its CRC.
-    async fn ending(self, caught_up: &[String]) -> Result<Option<Ending>, DownloadError> {
+    async fn tail_patch(self, caught_up: &[String]) -> Result<Option<SnapshotTailPatch>, DownloadError> {
         let Some(metadata) =
             NodeSnapshotMetadata::decode(&self.manifest.metadata).filter(|_| !caught_up.is_empty())
         else {
             return Ok(None);
         };
-        let Target::Memory(original) =
-            download(self, Target::Memory(Vec::new()), metadata.state_bytes, &[]).await?
+        let SnapshotSaveTarget::Memory(original) = download(
+            self,
+            SnapshotSaveTarget::Memory(Vec::new()),
+            metadata.state_bytes,
+            &[],
+        )
+        .await?
         else {
             unreachable!("a download returns its target");
         };
         let original = Bytes::from(original);
         let changed = consumers::with_positions_at_end(&original, self.manifest.index, caught_up);
-        Ok(changed.map(|data| Ending {
+        Ok(changed.map(|data| SnapshotTailPatch {
             crc_change: crc32fast::hash(&original) ^ crc32fast::hash(&data),
             data,
         }))
@@ -196,18 +204,18 @@ impl Source<'_> {
 /// Downloads the snapshot from `offset` on, with `ending` in place of its last bytes. An interrupted download continues with a new stream,
 /// unless no data arrives until the timeout.
 async fn download(
-    source: Source<'_>,
-    target: Target,
+    source: RemoteSnapshot<'_>,
+    target: SnapshotSaveTarget,
     offset: u64,
     ending: &[u8],
-) -> Result<Target, DownloadError> {
-    let Source {
+) -> Result<SnapshotSaveTarget, DownloadError> {
+    let RemoteSnapshot {
         client,
         from,
         manifest,
         file,
     } = source;
-    let mut download = Download {
+    let mut download = SnapshotSaveDownload {
         client,
         from,
         manifest,
@@ -226,14 +234,14 @@ async fn download(
         }
         let why = match result {
             Ok(()) => continue,
-            Err(StreamError::Fatal(DownloadError::Replaced(why))) if download.has_printed() => {
+            Err(DownloadStreamError::Fatal(DownloadError::Replaced(why))) if download.has_printed() => {
                 return Err(DownloadError::Failed(anyhow!(
                     "the output is incomplete: {from} replaced the snapshot during the download ({why}); delete it and run the command \
                      again"
                 )));
             }
-            Err(StreamError::Fatal(error)) => return Err(error),
-            Err(StreamError::Interrupted(why)) => why,
+            Err(DownloadStreamError::Fatal(error)) => return Err(error),
+            Err(DownloadStreamError::Interrupted(why)) => why,
         };
         if last_data.elapsed() >= timeout {
             return Err(DownloadError::Failed(anyhow!(
@@ -248,39 +256,39 @@ async fn download(
     Ok(download.target)
 }
 
-struct Download<'a> {
+struct SnapshotSaveDownload<'a> {
     client: &'a Client,
     from: &'a Endpoint,
     manifest: &'a Manifest,
     ending: &'a [u8],
-    target: Target,
+    target: SnapshotSaveTarget,
     /// Number of bytes received.
     offset: u64,
     bar: ProgressBar,
 }
 
 /// The reason why a stream ended early.
-enum StreamError {
+enum DownloadStreamError {
     Fatal(DownloadError),
     /// Another stream can continue the download.
     Interrupted(String),
 }
 
-impl Download<'_> {
+impl SnapshotSaveDownload<'_> {
     /// Whether a part of this snapshot is on standard output, so that no other can replace it.
     fn has_printed(&self) -> bool {
-        matches!(self.target, Target::StandardOutput(_)) && self.offset > 0
+        matches!(self.target, SnapshotSaveTarget::StandardOutput(_)) && self.offset > 0
     }
 
     /// Receives data until the stream ends.
-    async fn receive_stream(&mut self, timeout: Duration) -> Result<(), StreamError> {
+    async fn receive_stream(&mut self, timeout: Duration) -> Result<(), DownloadStreamError> {
         let request = v1::DownloadSnapshotRequest {
             last_log_index: self.manifest.index.0,
             crc: self.manifest.whole.crc,
             offset: self.offset,
         };
         let opening = self.client.download_snapshot(self.from, request);
-        let timed_out = || StreamError::Interrupted("no answer in time".to_owned());
+        let timed_out = || DownloadStreamError::Interrupted("no answer in time".to_owned());
         let opened = tokio::time::timeout(timeout, opening).await;
         let mut stream = opened
             .map_err(|_| timed_out())?
@@ -291,12 +299,16 @@ impl Download<'_> {
             match next.map_err(|status| classify(self.from, &status))? {
                 Some(chunk) => self.write(chunk)?,
                 None if self.offset == self.manifest.whole.bytes => return Ok(()),
-                None => return Err(StreamError::Interrupted("the node ended the stream".to_owned())),
+                None => {
+                    return Err(DownloadStreamError::Interrupted(
+                        "the node ended the stream".to_owned(),
+                    ));
+                }
             }
         }
     }
 
-    fn write(&mut self, chunk: v1::DownloadSnapshotResponse) -> Result<(), StreamError> {
+    fn write(&mut self, chunk: v1::DownloadSnapshotResponse) -> Result<(), DownloadStreamError> {
         let offset = chunk.offset;
         let mut data = Vec::from(chunk.data);
         let Some(following) = self
@@ -305,13 +317,13 @@ impl Download<'_> {
             .bytes
             .checked_sub(self.offset + data.len() as u64)
         else {
-            return Err(StreamError::Interrupted(
+            return Err(DownloadStreamError::Interrupted(
                 "the node sent more than the snapshot has".to_owned(),
             ));
         };
         replace_end(&mut data, following, self.ending);
         let saved = tokio::task::block_in_place(|| self.target.receive(offset, &data));
-        saved.map_err(|why| StreamError::Fatal(DownloadError::Failed(why)))?;
+        saved.map_err(|why| DownloadStreamError::Fatal(DownloadError::Failed(why)))?;
         self.offset += data.len() as u64;
         self.bar.set_position(self.offset);
         Ok(())
@@ -330,18 +342,18 @@ fn replace_end(chunk: &mut [u8], following: u64, ending: &[u8]) {
 }
 
 /// Decides whether another stream can continue the download.
-fn classify(from: &Endpoint, status: &Status) -> StreamError {
+fn classify(from: &Endpoint, status: &Status) -> DownloadStreamError {
     let message = status.message().to_owned();
     if error::reason_of(status).as_deref() == Some(reason::SNAPSHOT_GONE) {
-        return StreamError::Fatal(DownloadError::Replaced(message));
+        return DownloadStreamError::Fatal(DownloadError::Replaced(message));
     }
     match status.code() {
         Code::Unimplemented | Code::InvalidArgument | Code::FailedPrecondition => {
-            StreamError::Fatal(DownloadError::Failed(anyhow!(
+            DownloadStreamError::Fatal(DownloadError::Failed(anyhow!(
                 "cannot download a snapshot from {from}: {message}; check that it is a node of this version"
             )))
         }
-        _ => StreamError::Interrupted(message),
+        _ => DownloadStreamError::Interrupted(message),
     }
 }
 

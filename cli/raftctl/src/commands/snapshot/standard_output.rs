@@ -9,20 +9,20 @@ use raftlog_storage::{
 };
 
 /// A snapshot that is being written.
-pub(super) struct Printing<W = Stdout> {
+pub(super) struct SnapshotStdoutWriter<W = Stdout> {
     snapshots: Snapshots,
-    pipe: Pipe<W>,
+    pipe: PipeDiskAdapter<W>,
 }
 
-impl Printing {
+impl SnapshotStdoutWriter {
     pub(super) fn begin(manifest: &Manifest) -> anyhow::Result<Self> {
         Self::to(io::stdout(), manifest)
     }
 }
 
-impl<W: Write> Printing<W> {
+impl<W: Write> SnapshotStdoutWriter<W> {
     fn to(output: W, manifest: &Manifest) -> anyhow::Result<Self> {
-        let mut pipe = Pipe { output, written: 0 };
+        let mut pipe = PipeDiskAdapter { output, written: 0 };
         let (mut snapshots, _) = Snapshots::open(&mut pipe).map_err(incomplete)?;
         // The header contains the announced length and CRC, so that it needs no change at the end.
         snapshots
@@ -49,12 +49,12 @@ fn incomplete(error: impl std::fmt::Display) -> anyhow::Error {
 }
 
 /// A disk with a single file that can only grow.
-struct Pipe<W> {
+struct PipeDiskAdapter<W> {
     output: W,
     written: u64,
 }
 
-impl<W: Write> Pipe<W> {
+impl<W: Write> PipeDiskAdapter<W> {
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if offset != self.written {
             return Err(io::ErrorKind::NotSeekable.into());
@@ -65,7 +65,7 @@ impl<W: Write> Pipe<W> {
     }
 }
 
-impl<W: Write> Disk for Pipe<W> {
+impl<W: Write> Disk for PipeDiskAdapter<W> {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         let done = match op {
             Op::List => return Ok(Outcome::Files(Vec::new())),
@@ -113,7 +113,7 @@ mod tests {
             let file = directory.path().join(bytes.to_string());
             let (mut saving, _) = Saving::begin(&file, &manifest).unwrap();
             let mut output = Vec::new();
-            let mut printing = Printing::to(&mut output, &manifest).unwrap();
+            let mut printing = SnapshotStdoutWriter::to(&mut output, &manifest).unwrap();
             for (number, piece) in data.chunks(100_000).enumerate() {
                 let offset = number as u64 * 100_000;
                 saving.receive(offset, piece).unwrap();

@@ -6,38 +6,38 @@ use std::time::Duration;
 use anyhow::bail;
 
 use super::{
-    TestArgs,
-    input::Input,
-    instance::Instances,
-    kills::{self, State},
-    reference::{Reference, is_alike},
-    report::{Blame as _, Broken, Report, Rule},
+    StateMachineTestArgs,
+    input::ConformanceInput,
+    instance::StateMachineLauncher,
+    kills::{self, StateMachinePersistence},
+    reference::{ReferenceRun, is_alike},
+    report::{ConformanceReport, ConformanceRule, ConformanceViolation, OrViolation as _},
     restores, upgrade,
 };
 use crate::text::quote;
 
 /// The second instance applies each operation at least this much later than the first, so that a clock with whole seconds differs.
-const LATER: Duration = Duration::from_millis(1_050);
+const SECOND_INSTANCE_DELAY: Duration = Duration::from_millis(1_050);
 /// A query follows each of this many operations.
 const QUERIES_MAX: u64 = 256;
 const LARGE_BATCH: u64 = 1_000;
 
 /// `previous` starts the version from which the state machine is upgraded, if that is checked.
 pub(super) async fn run(
-    instances: &Instances,
-    previous: Option<&Instances>,
-    input: &Input,
-    arguments: &TestArgs,
-    report: &mut Report,
+    instances: &StateMachineLauncher,
+    previous: Option<&StateMachineLauncher>,
+    input: &ConformanceInput,
+    arguments: &StateMachineTestArgs,
+    report: &mut ConformanceReport,
 ) {
     if previous.is_none() {
-        report.omit(Rule::Upgrade);
+        report.omit(ConformanceRule::Upgrade);
     }
-    let Some(reference) = Box::pin(basics(instances, input, arguments, report)).await else {
+    let Some(reference) = Box::pin(check_basics(instances, input, arguments, report)).await else {
         return;
     };
     if let Some(previous) = previous {
-        report.doing("upgrading from the previous version");
+        report.show_progress("upgrading from the previous version");
         let upgraded = Box::pin(upgrade::check(
             previous,
             instances,
@@ -45,26 +45,29 @@ pub(super) async fn run(
             reference.has_results(),
         ))
         .await;
-        if report.record(Rule::Upgrade, upgraded) == Some(false) {
+        if report.record(ConformanceRule::Upgrade, upgraded) == Some(false) {
             let why = "only positions could be compared: return results, or give --queries";
-            report.skip(Rule::Upgrade, why);
+            report.skip(ConformanceRule::Upgrade, why);
         }
         if instances.has_timed_out() {
             return;
         }
     }
-    report.doing("reconnecting");
-    let reconnects = report.record(Rule::Reconnection, reconnection(instances, &reference).await);
+    report.show_progress("reconnecting");
+    let reconnects = report.record(
+        ConformanceRule::Reconnection,
+        check_reconnection(instances, &reference).await,
+    );
     if instances.has_timed_out() {
         return;
     }
-    report.doing("killing");
+    report.show_progress("killing");
     let killed = Box::pin(kills::check(instances, &reference, arguments.kills)).await;
-    let state = report.record(Rule::Position, killed);
+    let state = report.record(ConformanceRule::Position, killed);
     match state {
-        Some(State::Stored) => drop(report.record(Rule::Durability, Ok(()))),
-        Some(State::InMemory) => {
-            for rule in [Rule::Durability, Rule::RestoreDurable] {
+        Some(StateMachinePersistence::Stored) => drop(report.record(ConformanceRule::Durability, Ok(()))),
+        Some(StateMachinePersistence::InMemory) => {
+            for rule in [ConformanceRule::Durability, ConformanceRule::RestoreDurable] {
                 report.skip(rule, "its state is in memory");
             }
         }
@@ -72,72 +75,77 @@ pub(super) async fn run(
     }
     // A restore is followed by a new stream.
     if reconnects.is_some() && !instances.has_timed_out() {
-        report.doing("restoring");
+        report.show_progress("restoring");
         Box::pin(restores::check(instances, &reference, state, report)).await;
     }
 }
 
 /// The checks without which no comparison means anything. Returns the first instance if their rules hold.
-async fn basics<'a>(
-    instances: &'a Instances,
-    input: &'a Input,
-    arguments: &TestArgs,
-    report: &mut Report,
-) -> Option<Reference<'a>> {
-    report.doing("starting");
-    let first = report.record(Rule::Start, instances.start().await)?;
+async fn check_basics<'a>(
+    instances: &'a StateMachineLauncher,
+    input: &'a ConformanceInput,
+    arguments: &StateMachineTestArgs,
+    report: &mut ConformanceReport,
+) -> Option<ReferenceRun<'a>> {
+    report.show_progress("starting");
+    let first = report.record(ConformanceRule::Start, instances.start().await)?;
     let knows_outputs = first.knows_outputs;
     if !knows_outputs {
-        report.omit(Rule::Outputs);
+        report.omit(ConformanceRule::Outputs);
     }
-    report.doing("applying the operations");
-    let mut reference = report.record(Rule::Apply, Reference::record(first, input).await)?;
+    report.show_progress("applying the operations");
+    let mut reference = report.record(ConformanceRule::Apply, ReferenceRun::record(first, input).await)?;
     report.operations = reference.last();
-    report.record(Rule::Snapshot, Ok(()));
+    report.record(ConformanceRule::Snapshot, Ok(()));
     if reference.has_deadlines() {
-        report.record(Rule::Timers, Ok(()));
+        report.record(ConformanceRule::Timers, Ok(()));
     } else {
-        report.skip(Rule::Timers, "it has reported no deadline");
+        report.skip(ConformanceRule::Timers, "it has reported no deadline");
     }
     if reference.has_outputs() {
-        report.record(Rule::Outputs, Ok(()));
+        report.record(ConformanceRule::Outputs, Ok(()));
     } else if knows_outputs {
-        report.skip(Rule::Outputs, "it has emitted none");
+        report.skip(ConformanceRule::Outputs, "it has emitted none");
     }
-    report.doing("applying them to other instances");
+    report.show_progress("applying them to other instances");
     let snapshots = if !arguments.opaque_snapshots && reference.has_text_snapshots() {
-        Snapshots::Compared
+        SnapshotComparisonMode::Compared
     } else {
-        Snapshots::Ignored
+        SnapshotComparisonMode::Ignored
     };
     let is_repeatable = report.record(
-        Rule::Determinism,
-        determinism(instances, &reference, snapshots).await,
+        ConformanceRule::Determinism,
+        check_determinism(instances, &reference, snapshots).await,
     )?;
-    reference.compares_snapshots =
-        report.record(Rule::Batches, batches(instances, &reference, is_repeatable).await)?;
+    reference.compares_snapshots = report.record(
+        ConformanceRule::Batches,
+        check_batches(instances, &reference, is_repeatable).await,
+    )?;
     report.compared = reference.compared();
-    report.record(Rule::Queries, queries(instances, &reference, input).await)?;
+    report.record(
+        ConformanceRule::Queries,
+        check_queries(instances, &reference, input).await,
+    )?;
     Some(reference)
 }
 
 /// Whether the check of determinism compares snapshots too. Only snapshots that are text can be compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Snapshots {
+enum SnapshotComparisonMode {
     Compared,
     Ignored,
 }
 
 /// Applies the same log as the first instance got, but later and on another member. Returns whether the snapshots were compared and are
 /// alike.
-async fn determinism(
-    instances: &Instances,
-    reference: &Reference<'_>,
-    snapshots: Snapshots,
-) -> Result<bool, Broken> {
-    let compares_snapshots = snapshots == Snapshots::Compared;
+async fn check_determinism(
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
+    snapshots: SnapshotComparisonMode,
+) -> Result<bool, ConformanceViolation> {
+    let compares_snapshots = snapshots == SnapshotComparisonMode::Compared;
     let mut second = instances.start().await?;
-    tokio::time::sleep_until((reference.finished + LATER).into()).await;
+    tokio::time::sleep_until((reference.finished + SECOND_INSTANCE_DELAY).into()).await;
     let compare = async {
         for checkpoint in reference.checkpoints.iter().filter(|_| compares_snapshots) {
             reference.follow(&mut second, checkpoint.index, 1).await?;
@@ -165,20 +173,27 @@ async fn determinism(
     };
     match compare
         .await
-        .blame_when(Rule::Determinism, "on a second instance,")?
+        .or_violation_when(ConformanceRule::Determinism, "on a second instance,")?
     {
         Some(is_alike) => Ok(is_alike),
         // The restore has ended the comparison of results.
-        None => Box::pin(determinism(instances, reference, Snapshots::Ignored)).await,
+        None => {
+            Box::pin(check_determinism(
+                instances,
+                reference,
+                SnapshotComparisonMode::Ignored,
+            ))
+            .await
+        }
     }
 }
 
 /// Applies the log in large batches. Returns whether the snapshots are alike here too.
-async fn batches(
-    instances: &Instances,
-    reference: &Reference<'_>,
+async fn check_batches(
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
     mut are_alike: bool,
-) -> Result<bool, Broken> {
+) -> Result<bool, ConformanceViolation> {
     let mut instance = instances.start().await?;
     let compare = async {
         for checkpoint in &reference.checkpoints {
@@ -189,11 +204,17 @@ async fn batches(
         }
         anyhow::Ok(are_alike)
     };
-    compare.await.blame_when(Rule::Batches, "in large batches,")
+    compare
+        .await
+        .or_violation_when(ConformanceRule::Batches, "in large batches,")
 }
 
-/// Sends a query after each operation. Without a file of queries, the operations serve as queries, which it may refuse.
-async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input) -> Result<(), Broken> {
+/// Sends a query after each operation. Without a file of queries, the operations serve as queries, which it may reject.
+async fn check_queries(
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
+    input: &ConformanceInput,
+) -> Result<(), ConformanceViolation> {
     let operations = input.operations.iter().map(|operation| &operation.data);
     let operations =
         operations.filter(|data| input.queries.is_empty() && data.len() <= raftlog_proto::QUERY_BYTES_MAX);
@@ -202,11 +223,11 @@ async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input
     let compare = async {
         for (query, index) in queries.zip(1..=reference.last().min(QUERIES_MAX)) {
             reference.follow(&mut instance, index, 1).await?;
-            if let Ok(answer) = instance.query(query).await?
-                && answer.applied_index != index
+            if let Ok(response) = instance.query(query).await?
+                && response.applied_index != index
             {
                 let query = quote(query);
-                let reported = answer.applied_index;
+                let reported = response.applied_index;
                 bail!("the answer to {query} after operation {index} has the index {reported}");
             }
         }
@@ -214,11 +235,14 @@ async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input
     };
     compare
         .await
-        .blame_when(Rule::Queries, "with queries between the operations,")
+        .or_violation_when(ConformanceRule::Queries, "with queries between the operations,")
 }
 
 /// Opens a new stream at each checkpoint, while the old stream still looks alive.
-async fn reconnection(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
+async fn check_reconnection(
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
+) -> Result<(), ConformanceViolation> {
     let mut instance = instances.start().await?;
     let compare = async {
         for checkpoint in &reference.checkpoints {
@@ -230,5 +254,7 @@ async fn reconnection(instances: &Instances, reference: &Reference<'_>) -> Resul
         }
         reference.finish(&mut instance).await
     };
-    compare.await.blame_when(Rule::Reconnection, "on a new stream,")
+    compare
+        .await
+        .or_violation_when(ConformanceRule::Reconnection, "on a new stream,")
 }

@@ -6,32 +6,32 @@ use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::{OPERATION_BYTES_MAX, QUERY_BYTES_MAX, v1::AppliedOperation};
 
-use super::{TestArgs, outputs::is_output};
-use crate::{failure::Failure, json_line};
+use super::{StateMachineTestArgs, outputs::is_output};
+use crate::{failure::CliError, json_line};
 
 const FILE_BYTES_MAX: usize = 64 << 20;
 const LINES_MAX: usize = 100_000;
 
-pub(super) struct Input {
+pub(super) struct ConformanceInput {
     /// At least one, without index and time.
     pub(super) operations: Vec<AppliedOperation>,
     pub(super) queries: Vec<Bytes>,
 }
 
-pub(super) fn read(arguments: &TestArgs) -> Result<Input, Failure> {
+pub(super) fn read(arguments: &StateMachineTestArgs) -> Result<ConformanceInput, CliError> {
     let lines = read_lines(&arguments.operations, |line| {
         operations_of(line, arguments.json_lines)
     })?;
     let operations: Vec<_> = lines.into_iter().flatten().collect();
     if operations.is_empty() {
         let file = arguments.operations.display();
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "{file} has no operations: write one on each line"
         )));
     }
     let query = |line: &[u8]| check_length(line, QUERY_BYTES_MAX).map(|()| Bytes::copy_from_slice(line));
     let queries = arguments.queries.as_deref().map(|file| read_lines(file, query));
-    Ok(Input {
+    Ok(ConformanceInput {
         operations,
         queries: queries.transpose()?.unwrap_or_default(),
     })
@@ -61,13 +61,13 @@ fn check_length(data: &[u8], max: usize) -> anyhow::Result<()> {
     }
 }
 
-fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> Result<Vec<T>, Failure> {
+fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> Result<Vec<T>, CliError> {
     let mut text = Vec::new();
     File::open(file)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut text))
         .map_err(anyhow::Error::from)
         .and_then(|_| parse_lines(&text, parse))
-        .map_err(|problem| Failure::usage(format!("cannot read {}: {problem}", file.display())))
+        .map_err(|problem| CliError::usage(format!("cannot read {}: {problem}", file.display())))
 }
 
 /// Parses the lines that are not empty, without a byte-order mark and carriage returns at their ends. CR ends the lines of a file that

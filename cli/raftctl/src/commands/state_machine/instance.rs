@@ -29,11 +29,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::report::{Blame as _, Broken, Rule};
+use super::report::{ConformanceRule, ConformanceViolation, OrViolation as _};
 use crate::{
-    failure::Failure,
+    failure::CliError,
     text,
-    user_process::{self, Group, Launch},
+    user_process::{self, ProcessGroupGuard, StateMachineProcessSpec},
 };
 
 /// The ID of the test's cluster. Like half of all cluster IDs, it does not fit into a signed integer.
@@ -47,7 +47,7 @@ const START_POLL: Duration = Duration::from_millis(5);
 const EXIT_WAIT: Duration = Duration::from_millis(300);
 
 /// Starts instances, and owns their files.
-pub(super) struct Instances {
+pub(super) struct StateMachineLauncher {
     command: Vec<OsString>,
     timeout: Duration,
     sockets: TempDir,
@@ -56,15 +56,15 @@ pub(super) struct Instances {
     has_timed_out: Cell<bool>,
 }
 
-impl Instances {
-    pub(super) fn new(command: Vec<OsString>, timeout: Duration) -> Result<Self, Failure> {
+impl StateMachineLauncher {
+    pub(super) fn new(command: Vec<OsString>, timeout: Duration) -> Result<Self, CliError> {
         let data = tempfile::Builder::new().prefix("raftctl-test-").tempdir();
         Ok(Self {
             command,
             timeout,
             sockets: user_process::private_directory()?,
             data: data.map_err(|error| {
-                Failure::failed(format!(
+                CliError::failed(format!(
                     "cannot create a temporary directory: {error}; set TMPDIR to another directory"
                 ))
             })?,
@@ -73,25 +73,27 @@ impl Instances {
         })
     }
 
-    /// Whether a call had no answer. Further checks would only wait again.
+    /// Whether a call had no response. Further checks would only wait again.
     pub(super) fn has_timed_out(&self) -> bool {
         self.has_timed_out.get()
     }
 
     /// Starts another member with an empty directory, and opens its Apply stream.
-    pub(super) async fn start(&self) -> Result<Instance<'_>, Broken> {
+    pub(super) async fn start(&self) -> Result<StateMachineInstance<'_>, ConformanceViolation> {
         let node = self.started.get() + 1;
         self.started.set(node);
-        let launch = Launch {
+        let launch = StateMachineProcessSpec {
             command: self.command.clone(),
             socket: self.sockets.path().join(format!("{node}.sock")),
             data: self.data.path().join(format!("machine{node}")),
         };
-        let instance = Instance::start(self, launch, node).await.blame(Rule::Start)?;
+        let instance = StateMachineInstance::start(self, launch, node)
+            .await
+            .or_violation(ConformanceRule::Start)?;
         match instance.applied {
             0 => Ok(instance),
-            index => Err(Broken(
-                Rule::Start,
+            index => Err(ConformanceViolation(
+                ConformanceRule::Start,
                 format!(
                     "instance {node} reports position {index} with an empty directory, as if it stored its state elsewhere"
                 ),
@@ -99,7 +101,7 @@ impl Instances {
         }
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         what: &str,
         work: impl Future<Output = anyhow::Result<T>>,
@@ -115,21 +117,21 @@ impl Instances {
 }
 
 /// An open Apply stream.
-pub(super) struct Stream {
+pub(super) struct OpenApplyStream {
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
 }
 
 /// A running state machine. Its processes are killed when it is dropped.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct Instance<'a> {
-    instances: &'a Instances,
-    launch: Launch,
+pub(super) struct StateMachineInstance<'a> {
+    instances: &'a StateMachineLauncher,
+    launch: StateMachineProcessSpec,
     node: u32,
     child: Child,
-    group: Group,
+    group: ProcessGroupGuard,
     client: Option<StateMachineClient<Channel>>,
-    stream: Option<Stream>,
+    stream: Option<OpenApplyStream>,
     /// The last operation that it has reported.
     pub(super) applied: u64,
     /// The deadline that it has reported with that operation; 0 if none.
@@ -147,8 +149,12 @@ pub(super) struct Instance<'a> {
     pub(super) dropped_fields: Vec<String>,
 }
 
-impl<'a> Instance<'a> {
-    async fn start(instances: &'a Instances, launch: Launch, node: u32) -> anyhow::Result<Self> {
+impl<'a> StateMachineInstance<'a> {
+    async fn start(
+        instances: &'a StateMachineLauncher,
+        launch: StateMachineProcessSpec,
+        node: u32,
+    ) -> anyhow::Result<Self> {
         let (child, group) = File::create(log_of(&launch))
             .and_then(|log| launch.spawn(log.try_clone()?.into(), log.into()))
             .map_err(|error| anyhow!("cannot start {}: {error}", launch.binary()))?;
@@ -179,8 +185,8 @@ impl<'a> Instance<'a> {
             }
             Ok(())
         };
-        let listening = instances.in_time("listen", listening).await;
-        instance.explain(listening).await?;
+        let listening = instances.with_timeout("listen", listening).await;
+        instance.add_exit_context(listening).await?;
         instance.attach().await?;
         Ok(instance)
     }
@@ -212,7 +218,7 @@ impl<'a> Instance<'a> {
     }
 
     /// Adds to an error that the process has ended, and its last line.
-    async fn explain<T>(&mut self, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+    async fn add_exit_context<T>(&mut self, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
         let Err(error) = outcome else { return outcome };
         let mut error = format!("{error:#}");
         if let Ok(Ok(status)) = tokio::time::timeout(EXIT_WAIT, self.child.wait()).await {
@@ -241,7 +247,7 @@ impl<'a> Instance<'a> {
     }
 
     /// Opens an Apply stream on a new connection, and takes the position. Returns the previous stream, which is still open.
-    pub(super) async fn attach(&mut self) -> anyhow::Result<Option<Stream>> {
+    pub(super) async fn attach(&mut self) -> anyhow::Result<Option<OpenApplyStream>> {
         let (requests, outgoing) = mpsc::channel(1);
         let hello = apply_request::Message::Hello(ApplyHello {
             protocol_version: PROTOCOL_VERSION,
@@ -259,8 +265,8 @@ impl<'a> Instance<'a> {
                 _ => bail!("its first answer on Apply is not its position"),
             }
         };
-        let greeted = self.instances.in_time("answer the hello", greeting).await;
-        let (client, responses, position) = self.explain(greeted).await?;
+        let greeted = self.instances.with_timeout("answer the hello", greeting).await;
+        let (client, responses, position) = self.add_exit_context(greeted).await?;
         let version = position.protocol_version;
         let cluster = position.cluster_id;
         if !(1..=PROTOCOL_VERSION).contains(&version) {
@@ -287,7 +293,7 @@ impl<'a> Instance<'a> {
         self.compared_outputs = 0;
         self.results_may_differ = position.results_may_differ;
         self.dropped_fields = position.dropped_fields;
-        Ok(self.stream.replace(Stream { requests, responses }))
+        Ok(self.stream.replace(OpenApplyStream { requests, responses }))
     }
 
     /// Sends operations. If the stream is broken, [`Self::receive`] says why.
@@ -301,8 +307,11 @@ impl<'a> Instance<'a> {
     /// Waits until the operations up to `last` are acknowledged, and returns their indexes and results, as far as it gives any.
     pub(super) async fn receive(&mut self, last: u64) -> anyhow::Result<Vec<(u64, Bytes)>> {
         let what = format!("acknowledge operation {last}");
-        let received = self.instances.in_time(&what, self.results_through(last)).await;
-        self.explain(received).await
+        let received = self
+            .instances
+            .with_timeout(&what, self.results_through(last))
+            .await;
+        self.add_exit_context(received).await
     }
 
     async fn results_through(&mut self, last: u64) -> anyhow::Result<Vec<(u64, Bytes)>> {
@@ -336,7 +345,7 @@ impl<'a> Instance<'a> {
         Ok(all)
     }
 
-    /// The answer, or the code with which it has refused the query.
+    /// The response, or the code with which it has rejected the query.
     pub(super) async fn query(
         &self,
         query: &Bytes,
@@ -348,7 +357,7 @@ impl<'a> Instance<'a> {
                 .map(tonic::Response::into_inner)
                 .map_err(|status| status.code()))
         };
-        self.instances.in_time("answer a query", answer).await
+        self.instances.with_timeout("answer a query", answer).await
     }
 
     /// Some outputs of its queue, from the number after `after` on.
@@ -359,7 +368,7 @@ impl<'a> Instance<'a> {
                 .map(|answer| answer.into_inner().outputs)
                 .map_err(failed("Outputs"))
         };
-        self.instances.in_time("answer Outputs", answer).await
+        self.instances.with_timeout("answer Outputs", answer).await
     }
 
     /// A snapshot of the current state.
@@ -376,18 +385,21 @@ impl<'a> Instance<'a> {
     }
 
     /// Returns when the response begins. The state machine can send only `window` bytes of it before it is read.
-    pub(super) async fn begin_snapshot(&self, window: Option<u32>) -> anyhow::Result<Copying<'a>> {
+    pub(super) async fn begin_snapshot(
+        &self,
+        window: Option<u32>,
+    ) -> anyhow::Result<InstanceSnapshotReader<'a>> {
         let opening = async {
             let mut client = self.connect(window).await?;
             let response = client.snapshot(StateMachineSnapshotRequest {}).await;
-            Ok(Copying {
+            Ok(InstanceSnapshotReader {
                 instances: self.instances,
                 messages: response.map_err(failed("Snapshot"))?.into_inner(),
                 index: None,
                 data: Vec::new(),
             })
         };
-        self.instances.in_time("begin a snapshot", opening).await
+        self.instances.with_timeout("begin a snapshot", opening).await
     }
 
     /// Closes the Apply stream, announces a snapshot of `size` bytes, and sends `data`.
@@ -411,29 +423,33 @@ impl<'a> Instance<'a> {
             let response = self.client().restore(tokio_stream::iter(requests)).await;
             response.map(drop).map_err(failed("Restore"))
         };
-        let restored = self.instances.in_time("answer the restore", restoring).await;
+        let restored = self.instances.with_timeout("answer the restore", restoring).await;
         if data.len() < size {
             return restored;
         }
-        self.explain(restored).await?;
+        self.add_exit_context(restored).await?;
         self.applied = index;
         Ok(())
     }
 }
 
 /// A snapshot that is being read.
-pub(super) struct Copying<'a> {
-    instances: &'a Instances,
+pub(super) struct InstanceSnapshotReader<'a> {
+    instances: &'a StateMachineLauncher,
     messages: Streaming<StateMachineSnapshotResponse>,
     index: Option<u64>,
     data: Vec<u8>,
 }
 
-impl Copying<'_> {
+impl InstanceSnapshotReader<'_> {
     /// Reads a message; false at the end.
     pub(super) async fn next(&mut self) -> anyhow::Result<bool> {
         let message = async { self.messages.message().await.map_err(failed("Snapshot")) };
-        let Some(message) = self.instances.in_time("continue its snapshot", message).await? else {
+        let Some(message) = self
+            .instances
+            .with_timeout("continue its snapshot", message)
+            .await?
+        else {
             return Ok(false);
         };
         self.index.get_or_insert(message.applied_index);
@@ -461,7 +477,7 @@ fn failed(call: &str) -> impl Fn(Status) -> anyhow::Error {
 }
 
 /// The file with the output of an instance.
-fn log_of(launch: &Launch) -> PathBuf {
+fn log_of(launch: &StateMachineProcessSpec) -> PathBuf {
     launch.data.with_extension("log")
 }
 

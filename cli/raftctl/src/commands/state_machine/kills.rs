@@ -9,9 +9,9 @@ use std::{
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::{
-    instance::{Instance, Instances},
-    reference::Reference,
-    report::{Blame as _, Broken, Rule},
+    instance::{StateMachineInstance, StateMachineLauncher},
+    reference::ReferenceRun,
+    report::{ConformanceRule, ConformanceViolation, OrViolation as _},
 };
 
 /// A kill follows one of the first changes of files that an operation causes.
@@ -28,28 +28,35 @@ const SINGLE_MAX: u64 = 256;
 
 /// The place in which a state machine keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum StateMachinePersistence {
     InMemory,
     Stored,
 }
 
 pub(super) async fn check(
-    instances: &Instances,
-    reference: &Reference<'_>,
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
     kills: u16,
-) -> Result<State, Broken> {
-    let after_kill = |done: anyhow::Result<()>| done.blame_when(Rule::Position, "after a kill,");
+) -> Result<StateMachinePersistence, ConformanceViolation> {
+    let after_kill =
+        |done: anyhow::Result<()>| done.or_violation_when(ConformanceRule::Position, "after a kill,");
     let last = reference.last();
     let mut instance = instances.start().await?;
     // The operations are sent one by one, because the instance may store its state only after a number of batches.
     let applied = reference.follow(&mut instance, last.min(SINGLE_MAX), 1).await;
-    applied.blame(Rule::Determinism)?;
-    reference.finish(&mut instance).await.blame(Rule::Determinism)?;
-    instance = instance.restart().await.blame(Rule::Position)?;
+    applied.or_violation(ConformanceRule::Determinism)?;
+    reference
+        .finish(&mut instance)
+        .await
+        .or_violation(ConformanceRule::Determinism)?;
+    instance = instance.restart().await.or_violation(ConformanceRule::Position)?;
     if instance.applied == 0 {
         let finished = reference.finish(&mut instance).await;
-        finished.blame_when(Rule::Position, "after a kill, it reports position 0, but")?;
-        return Ok(State::InMemory);
+        finished.or_violation_when(
+            ConformanceRule::Position,
+            "after a kill, it reports position 0, but",
+        )?;
+        return Ok(StateMachinePersistence::InMemory);
     }
     check_position(&mut instance, reference, last, last).await?;
     for kill in 0..kills {
@@ -83,25 +90,25 @@ pub(super) async fn check(
             ),
             None => std::thread::sleep(usual * u32::from(kill) / u32::from(kills)),
         }
-        instance = instance.restart().await.blame(Rule::Position)?;
+        instance = instance.restart().await.or_violation(ConformanceRule::Position)?;
         check_position(&mut instance, reference, acknowledged, acknowledged + size).await?;
     }
     after_kill(reference.finish(&mut instance).await)?;
-    Ok(State::Stored)
+    Ok(StateMachinePersistence::Stored)
 }
 
 /// Checks the position of an instance that was killed between these operations.
 async fn check_position(
-    instance: &mut Instance<'_>,
-    reference: &Reference<'_>,
+    instance: &mut StateMachineInstance<'_>,
+    reference: &ReferenceRun<'_>,
     acknowledged: u64,
     sent: u64,
-) -> Result<(), Broken> {
+) -> Result<(), ConformanceViolation> {
     let position = instance.applied;
     let reported = format!("after a kill, it reports position {position}");
     if position > sent {
-        return Err(Broken(
-            Rule::Position,
+        return Err(ConformanceViolation(
+            ConformanceRule::Position,
             format!("{reported}, but it was sent only {sent} operations"),
         ));
     }
@@ -109,8 +116,10 @@ async fn check_position(
         let reported = format!("{reported}, although it had acknowledged operation {acknowledged}");
         // The state tells which rule is broken: durability if it has gone back with the position, and the position if it has not.
         return Err(match reference.finish(instance).await {
-            Ok(()) => Broken(Rule::Durability, reported),
-            Err(error) => Broken(Rule::Position, format!("{reported}, and then {error}")),
+            Ok(()) => ConformanceViolation(ConformanceRule::Durability, reported),
+            Err(error) => {
+                ConformanceViolation(ConformanceRule::Position, format!("{reported}, and then {error}"))
+            }
         });
     }
     Ok(())

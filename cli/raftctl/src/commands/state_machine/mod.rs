@@ -15,11 +15,11 @@ use std::{ffi::OsString, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::{instance::Instances, report::Report};
+use self::{instance::StateMachineLauncher, report::ConformanceReport};
 use crate::{
-    failure::Failure,
+    failure::CliError,
     flags::duration,
-    output::{Format, Output},
+    output::{BufferedStdout, OutputFormat},
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -28,11 +28,11 @@ pub(crate) enum StateMachineCommand {
     ///
     /// Applies the lines of a file to several instances while it kills, snapshots and restores them, compares them, and names each
     /// broken rule. Exits with 1 if a rule is broken.
-    Test(TestArgs),
+    Test(StateMachineTestArgs),
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct TestArgs {
+pub(crate) struct StateMachineTestArgs {
     /// File with an operation on each line. Include operations whose results depend on the state, and invalid operations
     #[arg(long, env = "RAFTCTL_TEST_OPERATIONS", value_name = "FILE")]
     operations: PathBuf,
@@ -59,19 +59,20 @@ pub(crate) struct TestArgs {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(format: Format, command: &StateMachineCommand) -> Result<(), Failure> {
+pub(crate) async fn run(format: OutputFormat, command: &StateMachineCommand) -> Result<(), CliError> {
     let StateMachineCommand::Test(arguments) = command;
     let input = input::read(arguments)?;
     let listen =
-        |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")));
+        |kind| signal(kind).map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")));
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
-    let instances = Instances::new(arguments.command.clone(), arguments.timeout)?;
-    let by_shell =
-        |command: OsString| Instances::new(vec!["/bin/sh".into(), "-c".into(), command], arguments.timeout);
+    let instances = StateMachineLauncher::new(arguments.command.clone(), arguments.timeout)?;
+    let by_shell = |command: OsString| {
+        StateMachineLauncher::new(vec!["/bin/sh".into(), "-c".into(), command], arguments.timeout)
+    };
     let previous = arguments.previous.clone().map(by_shell).transpose()?;
-    let mut report = Report::new();
-    let interrupted = || Failure::failed("the test was interrupted; nothing is known about the rules");
+    let mut report = ConformanceReport::new();
+    let interrupted = || CliError::failed("the test was interrupted; nothing is known about the rules");
     // Dropping the checks kills their processes.
     tokio::select! {
         () = Box::pin(checks::run(&instances, previous.as_ref(), &input, arguments, &mut report)) => {}
@@ -79,6 +80,6 @@ pub(crate) async fn run(format: Format, command: &StateMachineCommand) -> Result
         _ = terminate.recv() => return Err(interrupted()),
     }
     let summary = report.finish();
-    let printed = Output::stdout().result(format, &summary, || summary.table(), || summary.raw());
+    let printed = BufferedStdout::stdout().result(format, &summary, || summary.table(), || summary.raw());
     summary.failure().map_or(printed, Err)
 }

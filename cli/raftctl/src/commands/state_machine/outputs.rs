@@ -4,7 +4,7 @@ use anyhow::{anyhow, bail, ensure};
 use raftlog_application::attributes::Submitter;
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
-use super::instance::Instance;
+use super::instance::StateMachineInstance;
 use crate::text::quote;
 
 /// Whether the operation is an output.
@@ -14,22 +14,22 @@ pub(super) fn is_output(operation: &AppliedOperation) -> bool {
 
 /// The outputs in a state's queue have the numbers above `appended`, through `last`.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Queue {
+pub(super) struct OutputQueueRange {
     pub(super) appended: u64,
     pub(super) last: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Outputs {
+pub(super) struct ReferenceOutputs {
     /// All of them, from number 1 on.
     emitted: Vec<StateMachineOutput>,
     /// The number of those that the log has.
     appended: usize,
 }
 
-impl Outputs {
-    pub(super) fn queue(&self) -> Queue {
-        Queue {
+impl ReferenceOutputs {
+    pub(super) fn queue(&self) -> OutputQueueRange {
+        OutputQueueRange {
             appended: self.appended as u64,
             last: self.emitted.len() as u64,
         }
@@ -50,7 +50,7 @@ impl Outputs {
     }
 
     /// Fetches and checks what the first instance has emitted since the last call.
-    pub(super) async fn take_new(&mut self, instance: &Instance<'_>) -> anyhow::Result<()> {
+    pub(super) async fn take_new(&mut self, instance: &StateMachineInstance<'_>) -> anyhow::Result<()> {
         let before = self.queue().last;
         let last = instance.last_output;
         ensure!(
@@ -66,7 +66,7 @@ impl Outputs {
     }
 
     /// Checks that the first instance has removed the output that was appended last, and not the next.
-    pub(super) async fn check_removal(&self, instance: &Instance<'_>) -> anyhow::Result<()> {
+    pub(super) async fn check_removal(&self, instance: &StateMachineInstance<'_>) -> anyhow::Result<()> {
         let number = self.queue().appended;
         let kept = instance.outputs(number.saturating_sub(1)).await?;
         ensure!(kept.is_empty(), "its queue still has output {number}");
@@ -82,8 +82,12 @@ impl Outputs {
     }
 
     /// Compares the queue of an instance with what the first instance had at the same position. Each output is compared once on a stream.
-    pub(super) async fn compare(&self, instance: &mut Instance<'_>, expected: Queue) -> anyhow::Result<()> {
-        let Queue { appended, last } = expected;
+    pub(super) async fn compare(
+        &self,
+        instance: &mut StateMachineInstance<'_>,
+        expected: OutputQueueRange,
+    ) -> anyhow::Result<()> {
+        let OutputQueueRange { appended, last } = expected;
         let reported = instance.last_output;
         ensure!(
             reported == last,
@@ -105,7 +109,7 @@ impl Outputs {
 }
 
 /// The outputs from the number after `after` through the last that the instance has reported.
-async fn fetch(instance: &Instance<'_>, after: u64) -> anyhow::Result<Vec<StateMachineOutput>> {
+async fn fetch(instance: &StateMachineInstance<'_>, after: u64) -> anyhow::Result<Vec<StateMachineOutput>> {
     let mut outputs = Vec::new();
     let mut through = after;
     let last = instance.last_output;

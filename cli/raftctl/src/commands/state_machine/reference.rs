@@ -9,10 +9,10 @@ use raftlog_proto::v1::AppliedOperation;
 use tonic::Code;
 
 use super::{
-    input::Input,
-    instance::Instance,
-    outputs::{Outputs, Queue, is_output},
-    report::{Blame as _, Broken, Rule},
+    input::ConformanceInput,
+    instance::StateMachineInstance,
+    outputs::{OutputQueueRange, ReferenceOutputs, is_output},
+    report::{ConformanceRule, ConformanceViolation, OrViolation as _},
 };
 use crate::{attributes, text::quote};
 
@@ -21,7 +21,7 @@ use crate::{attributes, text::quote};
 const LINES_MIN: usize = 64;
 /// The time between two lines.
 const STEP_MICROS: u64 = 100_000;
-/// The distance of the log's time from the clock.
+/// The distance of log time from the clock.
 const OFFSET_MICROS: u64 = 300 * 1_000_000;
 /// The last three digits of the times of operations. A deadline that ends with them was computed from such a time.
 const SUFFIX_MICROS: u64 = 457;
@@ -39,46 +39,49 @@ const TICKS_MAX: usize = 16;
 const OUTPUTS_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// An operation, and what the first instance has made of it.
-struct Step {
+/// An operation, and the first instance's result, deadline and outputs after it.
+struct ReferenceRunStep {
     operation: AppliedOperation,
     result: Option<Bytes>,
     wake_at: u64,
-    queue: Queue,
+    queue: OutputQueueRange,
 }
 
 /// The state of the first instance after an operation.
-pub(super) struct Checkpoint {
+pub(super) struct ReferenceCheckpoint {
     pub(super) index: u64,
     pub(super) snapshot: Bytes,
-    answers: Vec<Result<Bytes, Code>>,
+    responses: Vec<Result<Bytes, Code>>,
 }
 
-pub(super) struct Reference<'a> {
-    instance: Instance<'a>,
+pub(super) struct ReferenceRun<'a> {
+    instance: StateMachineInstance<'a>,
     queries: &'a [Bytes],
-    steps: Vec<Step>,
-    outputs: Outputs,
+    steps: Vec<ReferenceRunStep>,
+    outputs: ReferenceOutputs,
     /// The time of the last step.
     time: u64,
     horizon: u64,
     /// In ascending order, at least three. The last is at the end of the log.
-    pub(super) checkpoints: Vec<Checkpoint>,
+    pub(super) checkpoints: Vec<ReferenceCheckpoint>,
     pub(super) finished: Instant,
     /// Whether snapshots with different content show different states.
     pub(super) compares_snapshots: bool,
 }
 
-impl<'a> Reference<'a> {
+impl<'a> ReferenceRun<'a> {
     /// Applies the input one by one. The first half of the log is behind the clock and the second ahead of it, so a timer that looks at
     /// the clock fires too early, and then too late.
-    pub(super) async fn record(instance: Instance<'a>, input: &'a Input) -> Result<Self, Broken> {
+    pub(super) async fn record(
+        instance: StateMachineInstance<'a>,
+        input: &'a ConformanceInput,
+    ) -> Result<Self, ConformanceViolation> {
         let time = now().saturating_sub(OFFSET_MICROS);
         let mut this = Self {
             instance,
             queries: &input.queries,
             steps: Vec::new(),
-            outputs: Outputs::default(),
+            outputs: ReferenceOutputs::default(),
             time,
             horizon: time + HORIZON_MICROS,
             checkpoints: Vec::new(),
@@ -126,7 +129,7 @@ impl<'a> Reference<'a> {
     }
 
     /// Appends the outputs that wait, except for the last `kept`.
-    async fn append_outputs(&mut self, kept: usize) -> Result<(), Broken> {
+    async fn append_outputs(&mut self, kept: usize) -> Result<(), ConformanceViolation> {
         for _ in 0..OUTPUTS_MAX {
             let Some(output) = self.outputs.append(kept) else {
                 break;
@@ -137,7 +140,7 @@ impl<'a> Reference<'a> {
     }
 
     /// Appends a tick at each of the next deadlines. At every other deadline, a waiting output takes the place of the tick.
-    async fn tick(&mut self, count: usize) -> Result<(), Broken> {
+    async fn tick(&mut self, count: usize) -> Result<(), ConformanceViolation> {
         let tick = AppliedOperation {
             data: "tick".into(),
             subject: "$tick".to_owned(),
@@ -157,7 +160,7 @@ impl<'a> Reference<'a> {
         Ok(())
     }
 
-    async fn apply(&mut self, line: &AppliedOperation, time: u64) -> Result<(), Broken> {
+    async fn apply(&mut self, line: &AppliedOperation, time: u64) -> Result<(), ConformanceViolation> {
         let index = self.last() + 1;
         let due = self.deadline().filter(|due| *due <= time);
         let operation = AppliedOperation {
@@ -172,7 +175,7 @@ impl<'a> Reference<'a> {
         let results = self.instance.receive(index).await;
         let at = format!("at {}:", describe(&operation));
         let result = results
-            .blame_when(Rule::Apply, &at)?
+            .or_violation_when(ConformanceRule::Apply, &at)?
             .pop()
             .map(|(_, result)| result);
         let wake_at = self.instance.wake_at;
@@ -185,16 +188,19 @@ impl<'a> Reference<'a> {
             let time = deadline(time);
             let deadline = deadline(wake_at);
             let error = format!("{at} it still reports the deadline {deadline}, although the time is {time}");
-            return Err(Broken(Rule::Timers, error));
+            return Err(ConformanceViolation(ConformanceRule::Timers, error));
         }
         let taken = self.outputs.take_new(&self.instance).await;
-        taken.blame_when(Rule::Outputs, &at)?;
+        taken.or_violation_when(ConformanceRule::Outputs, &at)?;
         if is_output(line) {
             let unchanged = due.is_none().then_some(before);
             let checked = self.check_output(result.as_ref(), unchanged).await;
-            checked.blame_when(Rule::Outputs, &format!("{at} this is its own output, and"))?;
+            checked.or_violation_when(
+                ConformanceRule::Outputs,
+                &format!("{at} this is its own output, and"),
+            )?;
         }
-        self.steps.push(Step {
+        self.steps.push(ReferenceRunStep {
             operation,
             result,
             wake_at,
@@ -203,7 +209,7 @@ impl<'a> Reference<'a> {
         Ok(())
     }
 
-    /// Checks what the first instance has made of an output. If no timer was due, `unchanged` has its deadline and its last output.
+    /// Checks the first instance after it has applied an output. If no timer was due, `unchanged` has its deadline and its last output.
     async fn check_output(
         &self,
         result: Option<&Bytes>,
@@ -218,22 +224,32 @@ impl<'a> Reference<'a> {
         self.outputs.check_removal(&self.instance).await
     }
 
-    async fn checkpoint(&mut self) -> Result<(), Broken> {
-        let checkpoint = Checkpoint {
+    async fn checkpoint(&mut self) -> Result<(), ConformanceViolation> {
+        let checkpoint = ReferenceCheckpoint {
             index: self.last(),
-            snapshot: self.instance.snapshot().await.blame(Rule::Snapshot)?,
-            answers: self.answers(&self.instance).await.blame(Rule::Queries)?,
+            snapshot: self
+                .instance
+                .snapshot()
+                .await
+                .or_violation(ConformanceRule::Snapshot)?,
+            responses: self
+                .responses(&self.instance)
+                .await
+                .or_violation(ConformanceRule::Queries)?,
         };
         self.checkpoints.push(checkpoint);
         Ok(())
     }
 
-    async fn answers(&self, instance: &Instance<'_>) -> anyhow::Result<Vec<Result<Bytes, Code>>> {
-        let mut answers = Vec::new();
+    async fn responses(
+        &self,
+        instance: &StateMachineInstance<'_>,
+    ) -> anyhow::Result<Vec<Result<Bytes, Code>>> {
+        let mut responses = Vec::new();
         for query in self.queries {
-            answers.push(instance.query(query).await?.map(|answer| answer.result));
+            responses.push(instance.query(query).await?.map(|response| response.result));
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// The index of the last operation.
@@ -254,8 +270,8 @@ impl<'a> Reference<'a> {
     }
 
     /// The first checkpoint at which outputs wait in the queue.
-    pub(super) fn checkpoint_with_outputs(&self) -> Option<&Checkpoint> {
-        let has_outputs = |step: &Step| step.queue.appended < step.queue.last;
+    pub(super) fn checkpoint_with_outputs(&self) -> Option<&ReferenceCheckpoint> {
+        let has_outputs = |step: &ReferenceRunStep| step.queue.appended < step.queue.last;
         let mut checkpoints = self.checkpoints.iter();
         checkpoints.find(|checkpoint| self.step(checkpoint.index).is_some_and(has_outputs))
     }
@@ -275,7 +291,7 @@ impl<'a> Reference<'a> {
             .collect()
     }
 
-    fn step(&self, index: u64) -> Option<&Step> {
+    fn step(&self, index: u64) -> Option<&ReferenceRunStep> {
         self.steps.get(usize::try_from(index.checked_sub(1)?).ok()?)
     }
 
@@ -284,7 +300,7 @@ impl<'a> Reference<'a> {
         let mut bytes = 0;
         (applied + 1..=through)
             .map_while(|index| self.step(index))
-            .take_while(|Step { operation, .. }| {
+            .take_while(|ReferenceRunStep { operation, .. }| {
                 let headers = operation
                     .headers
                     .iter()
@@ -299,7 +315,7 @@ impl<'a> Reference<'a> {
     /// Applies the log up to `through` in batches of up to `size`, and compares results, deadlines and outputs.
     pub(super) async fn replay(
         &self,
-        instance: &mut Instance<'_>,
+        instance: &mut StateMachineInstance<'_>,
         through: u64,
         size: u64,
     ) -> anyhow::Result<()> {
@@ -326,7 +342,7 @@ impl<'a> Reference<'a> {
     /// Compares the state of an instance, and again at each checkpoint while it applies the log up to `through`.
     pub(super) async fn follow(
         &self,
-        instance: &mut Instance<'_>,
+        instance: &mut StateMachineInstance<'_>,
         through: u64,
         size: u64,
     ) -> anyhow::Result<()> {
@@ -344,12 +360,12 @@ impl<'a> Reference<'a> {
     }
 
     /// Follows the log to its end.
-    pub(super) async fn finish(&self, instance: &mut Instance<'_>) -> anyhow::Result<()> {
+    pub(super) async fn finish(&self, instance: &mut StateMachineInstance<'_>) -> anyhow::Result<()> {
         const BATCH: u64 = 32;
         self.follow(instance, self.last(), BATCH).await
     }
 
-    fn compare_deadline(&self, instance: &Instance<'_>) -> anyhow::Result<()> {
+    fn compare_deadline(&self, instance: &StateMachineInstance<'_>) -> anyhow::Result<()> {
         match self.step(instance.applied) {
             Some(step) if step.wake_at != instance.wake_at => bail!(
                 "after {}, its deadline is {} instead of {}",
@@ -361,31 +377,35 @@ impl<'a> Reference<'a> {
         }
     }
 
-    async fn compare_outputs(&self, instance: &mut Instance<'_>) -> anyhow::Result<()> {
+    async fn compare_outputs(&self, instance: &mut StateMachineInstance<'_>) -> anyhow::Result<()> {
         let index = instance.applied;
         let queue = self.step(index).map(|step| step.queue).unwrap_or_default();
         let compared = self.outputs.compare(instance, queue).await;
         compared.map_err(|error| anyhow!("after operation {index}, {error}"))
     }
 
-    async fn compare_state(&self, instance: &Instance<'_>, checkpoint: &Checkpoint) -> anyhow::Result<()> {
+    async fn compare_state(
+        &self,
+        instance: &StateMachineInstance<'_>,
+        checkpoint: &ReferenceCheckpoint,
+    ) -> anyhow::Result<()> {
         let index = checkpoint.index;
         if self.compares_snapshots {
             self.compare_snapshot(&instance.snapshot().await?, checkpoint)
                 .await?;
         }
-        let show = |answer: &Result<Bytes, Code>| {
-            answer
+        let show = |response: &Result<Bytes, Code>| {
+            response
                 .as_ref()
                 .map_or_else(|code| format!("{code:?}"), |data| quote(data))
         };
-        let answers = self.answers(instance).await?;
-        for ((query, answer), expected) in self.queries.iter().zip(&answers).zip(&checkpoint.answers) {
-            if answer != expected {
+        let responses = self.responses(instance).await?;
+        for ((query, response), expected) in self.queries.iter().zip(&responses).zip(&checkpoint.responses) {
+            if response != expected {
                 let query = quote(query);
-                let answer = show(answer);
+                let response = show(response);
                 let expected = show(expected);
-                bail!("after operation {index}, the query {query} gave {answer} instead of {expected}");
+                bail!("after operation {index}, the query {query} gave {response} instead of {expected}");
             }
         }
         Ok(())
@@ -395,7 +415,7 @@ impl<'a> Reference<'a> {
     pub(super) async fn compare_snapshot(
         &self,
         snapshot: &[u8],
-        checkpoint: &Checkpoint,
+        checkpoint: &ReferenceCheckpoint,
     ) -> anyhow::Result<()> {
         if is_alike(snapshot, &checkpoint.snapshot) || !self.repeats_snapshot().await {
             return Ok(());

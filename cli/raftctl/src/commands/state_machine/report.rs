@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::{failure::Failure, output, text};
+use crate::{failure::CliError, output, text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rule {
+pub(super) enum ConformanceRule {
     Start,
     Apply,
     Timers,
@@ -30,61 +30,61 @@ pub(super) enum Rule {
 
 /// Each rule with its name, and the sentence for a state machine that breaks it.
 #[rustfmt::skip]
-const RULES: [(Rule, &str, &str); 17] = [
-    (Rule::Start, "start", "It must listen at STATE_MACHINE_LISTEN, and report position 0 while STATE_MACHINE_DATA_DIR is empty."),
-    (Rule::Apply, "apply", "It must apply and acknowledge every operation, and reject an invalid operation by its result instead of failing."),
-    (Rule::Timers, "timers", "It must fire the timers whose deadline the time of an operation has reached, before it applies that operation, and never by its own clock."),
-    (Rule::Snapshot, "snapshot", "It must provide a snapshot of the state after the last operation that it has acknowledged."),
-    (Rule::Determinism, "determinism", "It must be deterministic, but it depends on something else than the operations, such as the clock, random numbers, the order of a hash map, or the member."),
-    (Rule::Batches, "batches", "Its results and state must not depend on how the operations are divided into batches."),
-    (Rule::Queries, "queries", "A query must not change the state, and must report the last operation that was applied."),
-    (Rule::Reconnection, "reconnection", "A new Apply stream must replace the old stream, and get the current position, cluster ID and deadline."),
-    (Rule::Position, "position", "It must store the position atomically with the state, so that after a crash no operation is lost or applied twice."),
-    (Rule::Durability, "durability", "It must acknowledge an operation only once its effect is durable, or else report position 0 after a start."),
-    (Rule::Restore, "restore", "A snapshot must contain the whole state, timers included, and a restore must bring back that state and its position."),
-    (Rule::RestoreReplaces, "restore-replaces", "A restore must replace the whole state, and keep nothing of the old state."),
-    (Rule::RestoreDurable, "restore-durable", "It must store a restored state and its position before it answers the restore."),
-    (Rule::RestoreIncomplete, "restore-incomplete", "A restore that ends before the last byte must leave the old state, or an empty state."),
-    (Rule::SnapshotStable, "snapshot-stable", "A snapshot must not change while it is read, although further operations are applied: copy the state first, or read it in a transaction."),
-    (Rule::Outputs, "outputs", "It must emit valid operations, and keep each in its queue until it is given that output. Then it must fire due timers, remove the head of the queue, and do nothing else."),
-    (Rule::Upgrade, "upgrade", "It must restore the snapshots of the previous version, and give the same results and outputs for the same operations: change the rules only by a new operation."),
+const RULES: [(ConformanceRule, &str, &str); 17] = [
+    (ConformanceRule::Start, "start", "It must listen at STATE_MACHINE_LISTEN, and report position 0 while STATE_MACHINE_DATA_DIR is empty."),
+    (ConformanceRule::Apply, "apply", "It must apply and acknowledge every operation, and reject an invalid operation by its result instead of failing."),
+    (ConformanceRule::Timers, "timers", "It must fire the timers whose deadline the time of an operation has reached, before it applies that operation, and never by its own clock."),
+    (ConformanceRule::Snapshot, "snapshot", "It must provide a snapshot of the state after the last operation that it has acknowledged."),
+    (ConformanceRule::Determinism, "determinism", "It must be deterministic, but it depends on something else than the operations, such as the clock, random numbers, the order of a hash map, or the member."),
+    (ConformanceRule::Batches, "batches", "Its results and state must not depend on how the operations are divided into batches."),
+    (ConformanceRule::Queries, "queries", "A query must not change the state, and must report the last operation that was applied."),
+    (ConformanceRule::Reconnection, "reconnection", "A new Apply stream must replace the old stream, and get the current position, cluster ID and deadline."),
+    (ConformanceRule::Position, "position", "It must store the position atomically with the state, so that after a crash no operation is lost or applied twice."),
+    (ConformanceRule::Durability, "durability", "It must acknowledge an operation only once its effect is durable, or else report position 0 after a start."),
+    (ConformanceRule::Restore, "restore", "A snapshot must contain the whole state, timers included, and a restore must bring back that state and its position."),
+    (ConformanceRule::RestoreReplaces, "restore-replaces", "A restore must replace the whole state, and keep nothing of the old state."),
+    (ConformanceRule::RestoreDurable, "restore-durable", "It must store a restored state and its position before it answers the restore."),
+    (ConformanceRule::RestoreIncomplete, "restore-incomplete", "A restore that ends before the last byte must leave the old state, or an empty state."),
+    (ConformanceRule::SnapshotStable, "snapshot-stable", "A snapshot must not change while it is read, although further operations are applied: copy the state first, or read it in a transaction."),
+    (ConformanceRule::Outputs, "outputs", "It must emit valid operations, and keep each in its queue until it is given that output. Then it must fire due timers, remove the head of the queue, and do nothing else."),
+    (ConformanceRule::Upgrade, "upgrade", "It must restore the snapshots of the previous version, and give the same results and outputs for the same operations: change the rules only by a new operation."),
 ];
 
-/// A broken rule, and what has shown it.
+/// A broken rule, and the evidence.
 #[derive(Clone, Debug)]
-pub(super) struct Broken(pub(super) Rule, pub(super) String);
+pub(super) struct ConformanceViolation(pub(super) ConformanceRule, pub(super) String);
 
-pub(super) trait Blame<T> {
-    /// The error shows that this rule is broken.
-    fn blame(self, rule: Rule) -> Result<T, Broken>;
+pub(super) trait OrViolation<T> {
+    /// Turns an error into a violation of this rule.
+    fn or_violation(self, rule: ConformanceRule) -> Result<T, ConformanceViolation>;
 
-    /// Like [`Blame::blame`], but the evidence begins with the circumstances in `when`.
-    fn blame_when(self, rule: Rule, when: &str) -> Result<T, Broken>;
+    /// Like [`OrViolation::or_violation`], but the evidence begins with the circumstances in `when`.
+    fn or_violation_when(self, rule: ConformanceRule, when: &str) -> Result<T, ConformanceViolation>;
 }
 
-impl<T> Blame<T> for anyhow::Result<T> {
-    fn blame(self, rule: Rule) -> Result<T, Broken> {
-        self.map_err(|evidence| Broken(rule, format!("{evidence:#}")))
+impl<T> OrViolation<T> for anyhow::Result<T> {
+    fn or_violation(self, rule: ConformanceRule) -> Result<T, ConformanceViolation> {
+        self.map_err(|evidence| ConformanceViolation(rule, format!("{evidence:#}")))
     }
 
-    fn blame_when(self, rule: Rule, when: &str) -> Result<T, Broken> {
-        self.map_err(|evidence| Broken(rule, format!("{when} {evidence:#}")))
+    fn or_violation_when(self, rule: ConformanceRule, when: &str) -> Result<T, ConformanceViolation> {
+        self.map_err(|evidence| ConformanceViolation(rule, format!("{when} {evidence:#}")))
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Status {
+enum RuleCheckStatus {
     Holds,
     Broken,
     NotChecked,
 }
 
 /// The findings so far. Shows the progress in a terminal.
-pub(super) struct Report {
-    findings: BTreeMap<Rule, (Status, Option<String>)>,
+pub(super) struct ConformanceReport {
+    findings: BTreeMap<ConformanceRule, (RuleCheckStatus, Option<String>)>,
     /// The rules that do not apply to this run, and are not listed.
-    omitted: Vec<Rule>,
+    omitted: Vec<ConformanceRule>,
     progress: ProgressBar,
     /// The number of operations that each instance gets, ticks included.
     pub(super) operations: u64,
@@ -92,7 +92,7 @@ pub(super) struct Report {
     pub(super) compared: Vec<&'static str>,
 }
 
-impl Report {
+impl ConformanceReport {
     pub(super) fn new() -> Self {
         let progress = ProgressBar::new_spinner();
         progress.enable_steady_tick(Duration::from_millis(200));
@@ -105,51 +105,65 @@ impl Report {
         }
     }
 
-    pub(super) fn doing(&self, what: &'static str) {
+    pub(super) fn show_progress(&self, what: &'static str) {
         self.progress.set_message(what);
     }
 
     /// Records the outcome of a check of `rule`, which may also have found that another rule is broken.
-    pub(super) fn record<T>(&mut self, rule: Rule, outcome: Result<T, Broken>) -> Option<T> {
+    pub(super) fn record<T>(
+        &mut self,
+        rule: ConformanceRule,
+        outcome: Result<T, ConformanceViolation>,
+    ) -> Option<T> {
         match outcome {
             Ok(value) => {
-                self.findings.entry(rule).or_insert((Status::Holds, None));
+                self.findings
+                    .entry(rule)
+                    .or_insert((RuleCheckStatus::Holds, None));
                 Some(value)
             }
-            Err(Broken(rule, evidence)) => {
-                self.findings.insert(rule, (Status::Broken, Some(evidence)));
+            Err(ConformanceViolation(rule, evidence)) => {
+                self.findings
+                    .insert(rule, (RuleCheckStatus::Broken, Some(evidence)));
                 None
             }
         }
     }
 
-    pub(super) fn skip(&mut self, rule: Rule, why: &str) {
+    pub(super) fn skip(&mut self, rule: ConformanceRule, why: &str) {
         self.findings
-            .insert(rule, (Status::NotChecked, Some(why.to_owned())));
+            .insert(rule, (RuleCheckStatus::NotChecked, Some(why.to_owned())));
     }
 
-    pub(super) fn omit(&mut self, rule: Rule) {
+    pub(super) fn omit(&mut self, rule: ConformanceRule) {
         self.omitted.push(rule);
     }
 
-    pub(super) fn finish(mut self) -> Summary {
+    pub(super) fn finish(mut self) -> ConformanceSummary {
         self.progress.finish_and_clear();
         let listed = RULES
             .into_iter()
             .filter(|(rule, ..)| !self.omitted.contains(rule));
         let rules = listed.map(|(rule, name, sentence)| {
-            let unreached = || (Status::NotChecked, Some("another rule is broken".to_owned()));
+            let unreached = || {
+                (
+                    RuleCheckStatus::NotChecked,
+                    Some("another rule is broken".to_owned()),
+                )
+            };
             let (status, detail) = self.findings.remove(&rule).unwrap_or_else(unreached);
-            Finding {
+            ConformanceFinding {
                 rule: name,
                 status,
-                message: (status == Status::Broken).then_some(sentence),
+                message: (status == RuleCheckStatus::Broken).then_some(sentence),
                 detail,
             }
         });
-        let rules: Vec<Finding> = rules.collect();
-        Summary {
-            passed: rules.iter().all(|finding| finding.status != Status::Broken),
+        let rules: Vec<ConformanceFinding> = rules.collect();
+        ConformanceSummary {
+            passed: rules
+                .iter()
+                .all(|finding| finding.status != RuleCheckStatus::Broken),
             operations: self.operations,
             compared: self.compared,
             rules,
@@ -158,35 +172,35 @@ impl Report {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Summary {
+pub(super) struct ConformanceSummary {
     passed: bool,
     operations: u64,
     compared: Vec<&'static str>,
-    rules: Vec<Finding>,
+    rules: Vec<ConformanceFinding>,
 }
 
 #[derive(Debug, Serialize)]
-struct Finding {
+struct ConformanceFinding {
     rule: &'static str,
-    status: Status,
+    status: RuleCheckStatus,
     /// The rule as a sentence, if it is broken.
     message: Option<&'static str>,
     /// The evidence that the rule is broken, or the reason why it was not checked.
     detail: Option<String>,
 }
 
-impl Summary {
-    fn broken(&self) -> impl Iterator<Item = &Finding> {
+impl ConformanceSummary {
+    fn broken(&self) -> impl Iterator<Item = &ConformanceFinding> {
         self.rules
             .iter()
-            .filter(|finding| finding.status == Status::Broken)
+            .filter(|finding| finding.status == RuleCheckStatus::Broken)
     }
 
     /// The broken rules, or else all rules.
     pub(super) fn table(&self) -> String {
-        let detail = |finding: &Finding| finding.detail.clone().unwrap_or_default();
+        let detail = |finding: &ConformanceFinding| finding.detail.clone().unwrap_or_default();
         if !self.passed {
-            let describe = |finding: &Finding| {
+            let describe = |finding: &ConformanceFinding| {
                 let rule = finding.rule;
                 let sentence = finding.message.unwrap_or_default();
                 format!("broken rule {rule}: {sentence}\n  {}\n", detail(finding))
@@ -195,8 +209,8 @@ impl Summary {
         }
         let rows = self.rules.iter().map(|finding| {
             let status = match finding.status {
-                Status::NotChecked => format!("not checked: {}", detail(finding)),
-                Status::Holds | Status::Broken => "holds".to_owned(),
+                RuleCheckStatus::NotChecked => format!("not checked: {}", detail(finding)),
+                RuleCheckStatus::Holds | RuleCheckStatus::Broken => "holds".to_owned(),
             };
             vec![finding.rule.to_owned(), status]
         });
@@ -219,10 +233,10 @@ impl Summary {
             .collect()
     }
 
-    pub(super) fn failure(&self) -> Option<Failure> {
+    pub(super) fn failure(&self) -> Option<CliError> {
         let broken: Vec<&str> = self.broken().map(|finding| finding.rule).collect();
         (!self.passed).then(|| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "the state machine breaks {} ({}): correct it and test again",
                 text::count(broken.len() as u64, "rule"),
                 broken.join(", ")

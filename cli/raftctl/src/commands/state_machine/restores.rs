@@ -6,10 +6,10 @@ use anyhow::{anyhow, ensure};
 use bytes::Bytes;
 
 use super::{
-    instance::{Instance, Instances},
-    kills::State,
-    reference::{Checkpoint, Reference},
-    report::{Blame as _, Broken, Report, Rule},
+    instance::{StateMachineInstance, StateMachineLauncher},
+    kills::StateMachinePersistence,
+    reference::{ReferenceCheckpoint, ReferenceRun},
+    report::{ConformanceReport, ConformanceRule, ConformanceViolation, OrViolation as _},
 };
 
 /// A window of flow control that is smaller than the first message of a snapshot, so that the state machine waits in the middle of that
@@ -26,63 +26,85 @@ const BATCH: u64 = 32;
 
 /// `state` is `None` if a rule about kills is broken.
 pub(super) async fn check(
-    instances: &Instances,
-    reference: &Reference<'_>,
-    state: Option<State>,
-    report: &mut Report,
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
+    state: Option<StateMachinePersistence>,
+    report: &mut ConformanceReport,
 ) -> Option<()> {
     let [first, .., later, _] = reference.checkpoints.as_slice() else {
         unreachable!("the log has three checkpoints at least");
     };
     // The checkpoint before the end may have seen all timers fire.
     let middle = reference.checkpoints.get(1).unwrap_or(later);
-    let mut instance = report.record(Rule::Start, instances.start().await)?;
+    let mut instance = report.record(ConformanceRule::Start, instances.start().await)?;
     let restored = restore_and_finish(&mut instance, reference, middle.index, &middle.snapshot).await;
-    report.record(Rule::Restore, restored.blame(Rule::Restore))?;
+    report.record(
+        ConformanceRule::Restore,
+        restored.or_violation(ConformanceRule::Restore),
+    )?;
     if let Some(queued) = reference
         .checkpoint_with_outputs()
         .filter(|queued| queued.index != middle.index)
     {
-        let mut empty = report.record(Rule::Start, instances.start().await)?;
+        let mut empty = report.record(ConformanceRule::Start, instances.start().await)?;
         let restored = restore_and_finish(&mut empty, reference, queued.index, &queued.snapshot).await;
-        report.record(Rule::Restore, restored.blame(Rule::Restore))?;
+        report.record(
+            ConformanceRule::Restore,
+            restored.or_violation(ConformanceRule::Restore),
+        )?;
     }
 
     let replaced = restore_and_finish(&mut instance, reference, first.index, &first.snapshot).await;
-    let replaced = replaced.blame_when(Rule::RestoreReplaces, "over a later state,");
-    if report.record(Rule::RestoreReplaces, replaced).is_some() {
+    let replaced = replaced.or_violation_when(ConformanceRule::RestoreReplaces, "over a later state,");
+    if report
+        .record(ConformanceRule::RestoreReplaces, replaced)
+        .is_some()
+    {
         if later.snapshot.is_empty() {
-            report.skip(Rule::RestoreIncomplete, "its snapshot is empty");
+            report.skip(ConformanceRule::RestoreIncomplete, "its snapshot is empty");
         } else {
-            let outcome = incomplete(instance, reference, first, later).await;
-            report.record(Rule::RestoreIncomplete, outcome.blame(Rule::RestoreIncomplete));
+            let outcome = check_incomplete(instance, reference, first, later).await;
+            report.record(
+                ConformanceRule::RestoreIncomplete,
+                outcome.or_violation(ConformanceRule::RestoreIncomplete),
+            );
         }
     }
-    if state == Some(State::Stored) && !instances.has_timed_out() {
-        let outcome = durable(
-            report.record(Rule::Start, instances.start().await)?,
+    if state == Some(StateMachinePersistence::Stored) && !instances.has_timed_out() {
+        let outcome = check_durable(
+            report.record(ConformanceRule::Start, instances.start().await)?,
             reference,
             middle,
         )
         .await;
-        report.record(Rule::RestoreDurable, outcome.blame(Rule::RestoreDurable));
+        report.record(
+            ConformanceRule::RestoreDurable,
+            outcome.or_violation(ConformanceRule::RestoreDurable),
+        );
     }
     if instances.has_timed_out() {
         return None;
     }
-    report.doing("reading snapshots during operations");
-    report.record(Rule::SnapshotStable, stable(instances, reference).await)
+    report.show_progress("reading snapshots during operations");
+    report.record(
+        ConformanceRule::SnapshotStable,
+        check_stable(instances, reference).await,
+    )
 }
 
-async fn restore(instance: &mut Instance<'_>, index: u64, snapshot: &Bytes) -> anyhow::Result<()> {
+async fn restore(
+    instance: &mut StateMachineInstance<'_>,
+    index: u64,
+    snapshot: &Bytes,
+) -> anyhow::Result<()> {
     instance.restore(index, snapshot.len(), snapshot).await?;
     instance.attach().await?;
     instance.expect_position(index)
 }
 
 pub(super) async fn restore_and_finish(
-    instance: &mut Instance<'_>,
-    reference: &Reference<'_>,
+    instance: &mut StateMachineInstance<'_>,
+    reference: &ReferenceRun<'_>,
     index: u64,
     snapshot: &Bytes,
 ) -> anyhow::Result<()> {
@@ -99,16 +121,16 @@ pub(super) async fn restore_and_finish(
 }
 
 /// Restores `first`, and then sends half of `later`.
-async fn incomplete(
-    mut instance: Instance<'_>,
-    reference: &Reference<'_>,
-    first: &Checkpoint,
-    later: &Checkpoint,
+async fn check_incomplete(
+    mut instance: StateMachineInstance<'_>,
+    reference: &ReferenceRun<'_>,
+    first: &ReferenceCheckpoint,
+    later: &ReferenceCheckpoint,
 ) -> anyhow::Result<()> {
     restore(&mut instance, first.index, &first.snapshot).await?;
     let size = later.snapshot.len();
     let half = size / 2;
-    // An error is the right answer, and the process may end.
+    // An error is the right response, and the process may end.
     let _ = instance
         .restore(later.index, size, &later.snapshot.slice(..half))
         .await;
@@ -126,12 +148,12 @@ async fn incomplete(
         .map_err(|error| anyhow!("after {half} of {size} bytes, {error}"))
 }
 
-async fn durable(
-    mut instance: Instance<'_>,
-    reference: &Reference<'_>,
-    checkpoint: &Checkpoint,
+async fn check_durable(
+    mut instance: StateMachineInstance<'_>,
+    reference: &ReferenceRun<'_>,
+    checkpoint: &ReferenceCheckpoint,
 ) -> anyhow::Result<()> {
-    let Checkpoint { index, snapshot, .. } = checkpoint;
+    let ReferenceCheckpoint { index, snapshot, .. } = checkpoint;
     let compare = async {
         instance.restore(*index, snapshot.len(), snapshot).await?;
         let mut instance = instance.restart().await?;
@@ -144,13 +166,17 @@ async fn durable(
 }
 
 /// Begins a snapshot at each checkpoint, and reads it only after further operations.
-async fn stable(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
+async fn check_stable(
+    instances: &StateMachineLauncher,
+    reference: &ReferenceRun<'_>,
+) -> Result<(), ConformanceViolation> {
     let mut instance = instances.start().await?;
     for pair in reference.checkpoints.windows(2) {
         let [checkpoint, next] = pair else { continue };
         let index = checkpoint.index;
         let when = format!("operations were applied while the snapshot of operation {index} was read;");
-        let broken = |error| Broken(Rule::SnapshotStable, format!("{when} {error:#}"));
+        let broken =
+            |error| ConformanceViolation(ConformanceRule::SnapshotStable, format!("{when} {error:#}"));
         reference
             .replay(&mut instance, index, BATCH)
             .await
@@ -178,9 +204,9 @@ async fn stable(instances: &Instances, reference: &Reference<'_>) -> Result<(), 
 
 /// Returns the index and the data of a snapshot, during which the log was applied up to `through`.
 async fn read_late(
-    instance: &mut Instance<'_>,
-    reference: &Reference<'_>,
-    checkpoint: &Checkpoint,
+    instance: &mut StateMachineInstance<'_>,
+    reference: &ReferenceRun<'_>,
+    checkpoint: &ReferenceCheckpoint,
     through: u64,
 ) -> anyhow::Result<(u64, Bytes)> {
     let is_short = checkpoint.snapshot.len() <= NARROW_BYTES_MAX;

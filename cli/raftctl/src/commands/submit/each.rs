@@ -12,15 +12,15 @@ use raftlog_proto::reason;
 use raftlog_trace::TraceContext;
 use serde::Serialize;
 
-use super::{AppendArgs, WaitFor, failed_after, short_session};
+use super::{AppendFlags, SubmitWaitFor, failed_after, short_session};
 use crate::{
     attributes,
-    failure::Failure,
-    output::{Format, Output, Records},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat, RecordPrinter},
     text::printable,
 };
 
-/// A leader still refuses submissions for up to this long after space was freed: members try a full disk once a second, and report the
+/// A leader still rejects submissions for up to this long after space was freed: members try a full disk once a second, and report the
 /// result with the next heartbeat.
 const FREE_SPACE_NOTICE_MAX: Duration = Duration::from_secs(3);
 /// Retries after `DISK_FULL` take at most this part of the timeout, so that a disk that stays full is reported early.
@@ -29,7 +29,7 @@ const FULL_DISK_TIMEOUT_DIVISOR: u32 = 4;
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
-struct Submitted<'a> {
+struct SubmittedOperationView<'a> {
     index: u64,
     term: u64,
     leader_node: u32,
@@ -41,16 +41,16 @@ struct Submitted<'a> {
     result: Option<String>,
     /// `None` without `--wait-for executed`.
     #[serde(flatten)]
-    outcome: Option<Outcome>,
+    outcome: Option<ExecutionOutcomeView>,
     #[serde(flatten)]
-    attributes: Option<&'a Given>,
+    attributes: Option<&'a SubmittedAttributes>,
     #[serde(skip_serializing_if = "Option::is_none")]
     trace_id: Option<String>,
 }
 
 /// The attributes of an operation that was submitted with `Append`, as far as they are known.
 #[derive(Clone, Serialize)]
-struct Given {
+struct SubmittedAttributes {
     subject: String,
     headers: BTreeMap<String, String>,
     time: Option<String>,
@@ -59,12 +59,12 @@ struct Given {
 /// A committed operation.
 struct CommittedOperation {
     committed: Committed,
-    outcome: Option<Outcome>,
-    attributes: Option<Given>,
+    outcome: Option<ExecutionOutcomeView>,
+    attributes: Option<SubmittedAttributes>,
 }
 
 #[derive(Clone, Copy, Serialize)]
-struct Outcome {
+struct ExecutionOutcomeView {
     /// `None` if the leader does not know.
     skipped: Option<bool>,
 }
@@ -72,19 +72,19 @@ struct Outcome {
 /// Submits each operation and prints its index. With `-o raw` it prints the result instead, if any.
 pub(super) async fn run(
     client: &Client,
-    format: Format,
+    format: OutputFormat,
     operations: Vec<Bytes>,
-    wait_for: WaitFor,
-    options: &AppendArgs,
+    wait_for: SubmitWaitFor,
+    options: &AppendFlags,
     timeout: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let widths = operations
         .iter()
         .map(|operation| printable(operation).chars().count());
     let width = widths.fold("OPERATION".len(), usize::max);
     let session = short_session(client)?;
-    let mut output = Output::stdout();
-    let mut records = Records::new(format);
+    let mut output = BufferedStdout::stdout();
+    let mut records = RecordPrinter::new(format);
     let together = if options.is_single() {
         operations.len().max(1)
     } else {
@@ -92,16 +92,16 @@ pub(super) async fn run(
     };
     for (appended, operations) in (0..).zip(operations.chunks(together)) {
         match commit(&session, operations, wait_for, options, timeout).await {
-            Ok(answers) => {
-                for (answer, operation) in answers.iter().zip(operations) {
-                    print(&mut output, &mut records, answer, operation, width)
-                        .map_err(|failure| failure.with_note(&is_committed(answer.committed.index)))?;
+            Ok(responses) => {
+                for (response, operation) in responses.iter().zip(operations) {
+                    print(&mut output, &mut records, response, operation, width)
+                        .map_err(|failure| failure.with_note(&is_committed(response.committed.index)))?;
                 }
             }
             Err(error) => {
                 let failure = failed_after(&error, appended, &format!("argument {appended}"));
 
-                return Err(if wait_for == WaitFor::Executed && may_be_stuck(&error) {
+                return Err(if wait_for == SubmitWaitFor::Executed && may_be_stuck(&error) {
                     failure.with_note("`raftctl status` shows whether an executor fails at it")
                 } else {
                     failure
@@ -112,7 +112,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Whether the operation may still wait for an executor. Only the words of the node tell that it was dropped: [`Error`] has no field for it.
+/// Whether the operation may still wait for an executor. Only the node's message shows that it was dropped: [`Error`] has no field for it.
 fn may_be_stuck(error: &Error) -> bool {
     matches!(error, Error::Unknown { message, .. } if !message.contains("will not be executed"))
 }
@@ -121,21 +121,21 @@ fn may_be_stuck(error: &Error) -> bool {
 async fn commit(
     session: &Session,
     operations: &[Bytes],
-    wait_for: WaitFor,
-    options: &AppendArgs,
+    wait_for: SubmitWaitFor,
+    options: &AppendFlags,
     timeout: Duration,
 ) -> Result<Vec<CommittedOperation>, Error> {
     let retries_end = Instant::now() + FREE_SPACE_NOTICE_MAX.min(timeout / FULL_DISK_TIMEOUT_DIVISOR);
     loop {
-        let answers = match operations {
+        let responses = match operations {
             [operation] if options.is_plain() => submit(session, operation, wait_for)
                 .await
-                .map(|answer| vec![answer]),
+                .map(|response| vec![response]),
             _ => append(session, operations, wait_for, options).await,
         };
-        let is_full = matches!(&answers, Err(Error::Refused { reason, .. }) if reason == reason::DISK_FULL);
+        let is_full = matches!(&responses, Err(Error::Refused { reason, .. }) if reason == reason::DISK_FULL);
         if !is_full || Instant::now() >= retries_end {
-            return answers;
+            return responses;
         }
         tokio::time::sleep(FULL_DISK_RETRY_INTERVAL).await;
     }
@@ -144,16 +144,16 @@ async fn commit(
 async fn submit(
     session: &Session,
     operation: &Bytes,
-    wait_for: WaitFor,
+    wait_for: SubmitWaitFor,
 ) -> Result<CommittedOperation, Error> {
     let (committed, outcome) = match wait_for {
-        WaitFor::Committed => (session.submit(operation.clone()).await?, None),
-        WaitFor::Executed => {
+        SubmitWaitFor::Committed => (session.submit(operation.clone()).await?, None),
+        SubmitWaitFor::Executed => {
             let receipt = session
                 .submit_with_receipt(operation.clone(), raftlog_client::WaitFor::Executed)
                 .await?;
             let skipped = receipt.skipped;
-            (receipt.committed, Some(Outcome { skipped }))
+            (receipt.committed, Some(ExecutionOutcomeView { skipped }))
         }
     };
     Ok(CommittedOperation {
@@ -163,30 +163,30 @@ async fn submit(
     })
 }
 
-/// Appends the operations as one submission, and returns an answer for each.
+/// Appends the operations as one submission, and returns a response for each.
 async fn append(
     session: &Session,
     operations: &[Bytes],
-    wait_for: WaitFor,
-    options: &AppendArgs,
+    wait_for: SubmitWaitFor,
+    options: &AppendFlags,
 ) -> Result<Vec<CommittedOperation>, Error> {
     let append = options
         .append(operations.iter().cloned())
         .wait_for(match wait_for {
-            WaitFor::Committed => raftlog_client::WaitFor::Committed,
-            WaitFor::Executed => raftlog_client::WaitFor::Executed,
+            SubmitWaitFor::Committed => raftlog_client::WaitFor::Committed,
+            SubmitWaitFor::Executed => raftlog_client::WaitFor::Executed,
         });
     let appended = match session.append(append).await {
         // A skipped operation is no error here. The output reports it, as it does for an operation without a subject.
         Err(AppendError::GivenUp { appended, cause, .. }) if cause == "skipped" => *appended,
         outcome => outcome?,
     };
-    let given = Given {
+    let given = SubmittedAttributes {
         subject: options.subject.clone().unwrap_or_default(),
         headers: options.headers(),
         time: appended.time_micros.and_then(attributes::time),
     };
-    let answers = (0..operations.len()).map(|position| {
+    let responses = (0..operations.len()).map(|position| {
         let execution = appended.results.get(position);
         CommittedOperation {
             committed: Committed {
@@ -196,13 +196,13 @@ async fn append(
                 leader_address: appended.leader_address.clone(),
                 result: execution.and_then(|execution| execution.result.clone()),
             },
-            outcome: (wait_for == WaitFor::Executed).then(|| Outcome {
+            outcome: (wait_for == SubmitWaitFor::Executed).then(|| ExecutionOutcomeView {
                 skipped: execution.and_then(|execution| execution.skipped),
             }),
             attributes: Some(given.clone()),
         }
     });
-    Ok(answers.collect())
+    Ok(responses.collect())
 }
 
 fn is_committed(index: u64) -> String {
@@ -210,21 +210,21 @@ fn is_committed(index: u64) -> String {
 }
 
 fn print(
-    output: &mut Output,
-    records: &mut Records,
-    answer: &CommittedOperation,
+    output: &mut BufferedStdout,
+    records: &mut RecordPrinter,
+    response: &CommittedOperation,
     operation: &[u8],
     width: usize,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Committed {
         index,
         term,
         leader_node,
         leader_address,
         result,
-    } = &answer.committed;
-    let outcome = answer.outcome;
-    let submitted = Submitted {
+    } = &response.committed;
+    let outcome = response.outcome;
+    let submitted = SubmittedOperationView {
         index: *index,
         term: *term,
         leader_node: *leader_node,
@@ -232,7 +232,7 @@ fn print(
         operation: printable(operation),
         result: result.as_deref().map(printable),
         outcome,
-        attributes: answer.attributes.as_ref(),
+        attributes: response.attributes.as_ref(),
         trace_id: TraceContext::current().map(|context| context.trace_id()),
     };
     let mut cells = vec![
@@ -241,7 +241,7 @@ fn print(
         ("LEADER", 6, leader_node.to_string()),
         ("OPERATION", width, printable(operation)),
     ];
-    if let Some(Outcome { skipped }) = outcome {
+    if let Some(ExecutionOutcomeView { skipped }) = outcome {
         let remark = match skipped {
             Some(true) => "(skipped)",
             Some(false) => "",

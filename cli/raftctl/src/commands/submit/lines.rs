@@ -15,7 +15,7 @@ const CR_ADVICE: &str =
     r"convert the line ends with `tr '\r' '\n'`, or add --raw if carriage returns belong to the operations";
 
 /// Reads an operation from each line, without the end of the line. Skips and counts empty lines.
-pub(crate) struct Lines<R> {
+pub(crate) struct SubmitLineReader<R> {
     reader: R,
     /// Bytes that were read to find out how lines end, and come before those of `reader`.
     ahead: Cursor<Vec<u8>>,
@@ -33,13 +33,13 @@ pub(crate) struct Lines<R> {
 
 /// A line that contains an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
+pub(crate) struct SubmitInputLine {
     /// Starts at 1 and includes empty lines.
     pub(crate) number: u64,
     pub(crate) operation: Bytes,
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: BufRead> SubmitLineReader<R> {
     pub(crate) fn new(reader: R, is_raw: bool) -> Self {
         Self {
             reader,
@@ -64,7 +64,7 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Reads the next operation; `None` at the end.
-    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Line>> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<SubmitInputLine>> {
         loop {
             let Some(mut operation) = self
                 .read_line()
@@ -81,7 +81,7 @@ impl<R: BufRead> Lines<R> {
             match operation.len() {
                 0 => self.empty += 1,
                 1..=OPERATION_BYTES_MAX => {
-                    return Ok(Some(Line {
+                    return Ok(Some(SubmitInputLine {
                         number: self.line,
                         operation: operation.into(),
                     }));
@@ -190,11 +190,11 @@ impl<R: BufRead> Lines<R> {
 mod tests {
     use super::*;
 
-    type Numbered = Vec<(u64, Vec<u8>)>;
+    type NumberedLines = Vec<(u64, Vec<u8>)>;
 
     /// Returns the operations with their line numbers, the number of empty lines, and the final error.
-    fn operations(text: &[u8], is_raw: bool) -> (Numbered, u64, Option<String>) {
-        let mut lines = Lines::new(text, is_raw);
+    fn operations(text: &[u8], is_raw: bool) -> (NumberedLines, u64, Option<String>) {
+        let mut lines = SubmitLineReader::new(text, is_raw);
         let mut operations = Vec::new();
         loop {
             match lines.next() {
@@ -219,7 +219,7 @@ mod tests {
             (b"a\xef\xbb\xbfb\n", vec![(1, &b"a\xef\xbb\xbfb"[..])], 0),
             (b" \n\r\t\n", vec![(1, &b" "[..]), (2, b"\r\t")], 0),
         ] {
-            let expected: Numbered = expected
+            let expected: NumberedLines = expected
                 .into_iter()
                 .map(|(line, bytes)| (line, bytes.to_vec()))
                 .collect();
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn files_saved_on_other_systems_contain_the_same_operations() {
-        let expected: Numbered = vec![(1, b"a".to_vec()), (3, "\u{e9}".into())];
+        let expected: NumberedLines = vec![(1, b"a".to_vec()), (3, "\u{e9}".into())];
         for text in [
             "a\n\n\u{e9}\n",
             "a\r\n\r\n\u{e9}\r\n",

@@ -15,12 +15,12 @@ use raftlog_client::{Client, Error, Session};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::{
-    common::Common,
-    failure::{FAILED, Failure},
+    common::CommandContext,
+    failure::{CliError, FAILED},
     flags::duration,
     text, traced,
 };
-use options::AppendArgs;
+use options::AppendFlags;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SubmitArgs {
@@ -42,7 +42,7 @@ pub(crate) struct SubmitArgs {
     #[arg(long)]
     raw: bool,
     #[command(flatten)]
-    append: AppendArgs,
+    append: AppendFlags,
     /// State to wait for; `executed` also prints the result of the operation
     #[arg(
         long,
@@ -50,7 +50,7 @@ pub(crate) struct SubmitArgs {
         default_value = "committed",
         conflicts_with = "stdin"
     )]
-    wait_for: WaitFor,
+    wait_for: SubmitWaitFor,
     /// Time limit for each operation, including retries; with --stdin, for the time without progress while lines are unanswered
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
@@ -61,7 +61,7 @@ pub(crate) struct SubmitArgs {
 
 /// The state of an operation that `submit` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum WaitFor {
+enum SubmitWaitFor {
     /// A majority of the voters holds the operation on disk
     Committed,
     /// The leader's replicator has executed the operation, or has skipped it
@@ -69,15 +69,15 @@ enum WaitFor {
 }
 
 /// Submits each operation exactly once.
-pub(crate) async fn run(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &SubmitArgs) -> Result<(), CliError> {
     let _tracing = traced::start(arguments.otlp_endpoint.as_ref());
     traced::command("raftctl submit", Box::pin(submit(common, arguments))).await
 }
 
-async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> {
+async fn submit(common: &CommandContext, arguments: &SubmitArgs) -> Result<(), CliError> {
     let has_lines = arguments.stdin || reads_stdin(&arguments.operations)?;
-    if has_lines && arguments.wait_for == WaitFor::Executed {
-        return Err(Failure::usage(
+    if has_lines && arguments.wait_for == SubmitWaitFor::Executed {
+        return Err(CliError::usage(
             "--wait-for executed cannot be used with standard input; see raftctl submit --help",
         ));
     }
@@ -94,7 +94,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
     };
     arguments.append.check(operations.len())?;
     arguments.append.warn_of_prefix();
-    let client = common.client_within(arguments.timeout)?;
+    let client = common.client_with_timeout(arguments.timeout)?;
     if has_lines {
         piped::run(&client, common.output, arguments.raw, &arguments.append).await
     } else {
@@ -116,10 +116,10 @@ fn short_session(client: &Client) -> Result<Session, Error> {
 }
 
 /// Whether the only operation is `-`. Among others it is rejected, as it could mean either.
-fn reads_stdin(operations: &[OsString]) -> Result<bool, Failure> {
+fn reads_stdin(operations: &[OsString]) -> Result<bool, CliError> {
     match operations {
         [only] => Ok(only == "-"),
-        several if several.iter().any(|operation| operation == "-") => Err(Failure::usage(
+        several if several.iter().any(|operation| operation == "-") => Err(CliError::usage(
             "`-` stands for standard input, and cannot be used with other operations; to submit a hyphen, run `echo - | raftctl submit -`",
         )),
         _ => Ok(false),
@@ -128,12 +128,12 @@ fn reads_stdin(operations: &[OsString]) -> Result<bool, Failure> {
 
 /// The failure of an operation after `appended` others, the last of them at `last`. Its exit code must not mean that nothing was
 /// appended, even if this operation was not.
-fn failed_after(error: &Error, appended: u64, last: &str) -> Failure {
-    let failure = Failure::from(error.clone());
+fn failed_after(error: &Error, appended: u64, last: &str) -> CliError {
+    let failure = CliError::from(error.clone());
     if appended == 0 {
         return failure;
     }
-    let Failure::Exit { code, message } = failure else {
+    let CliError::Exit { code, message } = failure else {
         return failure;
     };
     let code = if matches!(error, Error::Unknown { .. }) {
@@ -142,7 +142,7 @@ fn failed_after(error: &Error, appended: u64, last: &str) -> Failure {
         FAILED
     };
     let before = text::count(appended, "operation");
-    Failure::Exit {
+    CliError::Exit {
         code,
         message: format!("{message}; {before} up to {last} are committed"),
     }
@@ -151,7 +151,7 @@ fn failed_after(error: &Error, appended: u64, last: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure::{REFUSED, UNKNOWN};
+    use crate::failure::{REJECTED, UNKNOWN};
 
     #[test]
     fn hyphen_stands_for_standard_input() {
@@ -163,7 +163,7 @@ mod tests {
         for operations in [&["a"][..], &["--"], &["a", "b"], &[]] {
             assert_eq!(reads(operations), Ok(false), "{operations:?}");
         }
-        assert!(matches!(reads(&["a", "-"]), Err(Failure::Exit { code: 2, .. })));
+        assert!(matches!(reads(&["a", "-"]), Err(CliError::Exit { code: 2, .. })));
     }
 
     #[test]
@@ -174,12 +174,12 @@ mod tests {
             message: "unknown".to_owned(),
         };
         for (error, appended, code) in [
-            (&no_leader, 0, REFUSED),
+            (&no_leader, 0, REJECTED),
             (&no_leader, 2, FAILED),
             (&unknown, 0, UNKNOWN),
             (&unknown, 2, UNKNOWN),
         ] {
-            let Failure::Exit { code: got, message } = failed_after(error, appended, "line 3") else {
+            let CliError::Exit { code: got, message } = failed_after(error, appended, "line 3") else {
                 unreachable!()
             };
             assert_eq!(got, code, "{error:?} {appended}");

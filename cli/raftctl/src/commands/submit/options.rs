@@ -8,10 +8,10 @@ use clap::{Args, builder::NonEmptyStringValueParser};
 use raftlog_application::attributes::resembles_prefix;
 use raftlog_client::{Append, NewOperation};
 
-use crate::{failure::Failure, text};
+use crate::{failure::CliError, text};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(super) struct AppendArgs {
+pub(super) struct AppendFlags {
     /// What the operations are about, such as orders/42: up to 256 bytes
     #[arg(long, value_name = "SUBJECT", value_parser = NonEmptyStringValueParser::new())]
     pub(super) subject: Option<String>,
@@ -36,7 +36,7 @@ fn header(text: &str) -> anyhow::Result<(String, String)> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-impl AppendArgs {
+impl AppendFlags {
     /// Whether none is given, so that the calls of version 0.1.0 are enough.
     pub(super) fn is_plain(&self) -> bool {
         *self == Self::default()
@@ -48,14 +48,14 @@ impl AppendArgs {
     }
 
     /// Checks the options for this number of operations.
-    pub(super) fn check(&self, operations: usize) -> Result<(), Failure> {
+    pub(super) fn check(&self, operations: usize) -> Result<(), CliError> {
         if operations > 1 && self.is_single() && !self.atomic {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "--unchanged-since and --idempotency-key apply to one submission: add --atomic to append several operations as one",
             ));
         }
         if self.headers().len() < self.headers.len() {
-            return Err(Failure::usage("a --header is given twice: give each name once"));
+            return Err(CliError::usage("a --header is given twice: give each name once"));
         }
         Ok(())
     }

@@ -25,30 +25,30 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::{
-    AppendArgs, failed_after,
-    lines::{Line, Lines},
+    AppendFlags, failed_after,
+    lines::{SubmitInputLine, SubmitLineReader},
 };
 use crate::{
-    failure::Failure,
-    output::{Format, Output},
+    failure::CliError,
+    output::{BufferedStdout, OutputFormat},
     text,
 };
 
 /// Maximum number of lines that are read ahead.
-const QUEUE: usize = 256;
+const READ_AHEAD_LINES: usize = 256;
 
 /// A message from the thread that reads standard input.
-enum Input {
-    Line(Line),
+enum StdinEvent {
+    Line(SubmitInputLine),
     End { empty_lines: u64 },
     Failed(String),
 }
 
 /// Counts the committed operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Tally {
-    /// Line number and size in bytes of each operation without an answer.
-    unanswered: VecDeque<(u64, u64)>,
+struct SubmitProgress {
+    /// Line number and size in bytes of each operation without a response.
+    in_flight: VecDeque<(u64, u64)>,
     operations: u64,
     /// Line number of the last committed operation.
     last_line: u64,
@@ -61,16 +61,16 @@ struct Tally {
     has_cr_ends: bool,
 }
 
-impl Tally {
-    fn sent(&mut self, line: u64, operation: &Bytes) {
-        self.unanswered.push_back((line, operation.len() as u64 + 1));
+impl SubmitProgress {
+    fn record_sent(&mut self, line: u64, operation: &Bytes) {
+        self.in_flight.push_back((line, operation.len() as u64 + 1));
     }
 
-    /// Counts the answered operations and returns the size of their lines in bytes.
-    fn answered(&mut self, answered: &Answered) -> u64 {
+    /// Counts the operations of a response, and returns the size of their lines in bytes.
+    fn record_committed(&mut self, answered: &Answered) -> u64 {
         let mut bytes = 0;
         for _ in 0..answered.count {
-            if let Some((line, length)) = self.unanswered.pop_front() {
+            if let Some((line, length)) = self.in_flight.pop_front() {
                 self.last_line = line;
                 bytes += length;
             }
@@ -88,7 +88,7 @@ impl Tally {
 }
 
 #[derive(Debug, Serialize, PartialEq)]
-struct Summary {
+struct SubmitSummary {
     operations: u64,
     empty_lines: u64,
     first_index: Option<u64>,
@@ -102,35 +102,35 @@ struct Summary {
 /// Submits the lines of standard input and prints a summary.
 pub(super) async fn run(
     client: &Client,
-    format: Format,
+    format: OutputFormat,
     is_raw: bool,
-    options: &AppendArgs,
-) -> Result<(), Failure> {
+    options: &AppendFlags,
+) -> Result<(), CliError> {
     let session = client.open_session().await?;
     let mut signals = Signals::listen()
-        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
-    let bar = progress_bar();
-    let tally = RefCell::new(Tally::default());
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
+    let exclusion = progress_bar();
+    let tally = RefCell::new(SubmitProgress::default());
     let started = Instant::now();
     let has_cr_ends = Arc::new(AtomicBool::new(false));
     let lines = read_stdin(is_raw, Arc::clone(&has_cr_ends))?;
     let result = if options.is_plain() {
         let (sender, receiver) = session.into_stream();
-        pump(lines, sender, receiver, &tally, &bar, &mut signals).await
+        pump(lines, sender, receiver, &tally, &exclusion, &mut signals).await
     } else {
-        let groups = Groups {
+        let groups = LineGroupAppender {
             lines,
             options,
             ahead: None,
         };
-        groups.append(&session, &tally, &bar, &mut signals).await?
+        groups.append(&session, &tally, &exclusion, &mut signals).await?
     };
-    bar.finish_and_clear();
-    let tally = Tally {
+    exclusion.finish_and_clear();
+    let tally = SubmitProgress {
         has_cr_ends: has_cr_ends.load(Ordering::Relaxed),
         ..tally.into_inner()
     };
-    let with_options = |failure: Failure| {
+    let with_options = |failure: CliError| {
         if options.is_plain() {
             failure
         } else {
@@ -140,7 +140,7 @@ pub(super) async fn run(
     match result {
         // Without an operation no condition was checked, so the command must not succeed.
         Ok(None) if tally.operations == 0 && options.is_single() => {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "standard input has no operation, and a submission needs at least one: nothing was checked or appended",
             ));
         }
@@ -150,7 +150,7 @@ pub(super) async fn run(
         Err(error) => return Err(with_options(failed(&error, &tally, is_raw))),
     }
     let summary = summary(&tally, started.elapsed().as_secs_f64());
-    let printed = Output::stdout().result(
+    let printed = BufferedStdout::stdout().result(
         format,
         &summary,
         || render(&summary),
@@ -161,7 +161,7 @@ pub(super) async fn run(
 }
 
 /// The failure after an error. It says how to continue if some lines, and no others, are known to be committed.
-fn failed(error: &Error, tally: &Tally, is_raw: bool) -> Failure {
+fn failed(error: &Error, tally: &SubmitProgress, is_raw: bool) -> CliError {
     let failure = failed_after(error, tally.operations, &format!("line {}", tally.last_line));
     if tally.operations == 0 {
         return failure;
@@ -173,13 +173,13 @@ fn failed(error: &Error, tally: &Tally, is_raw: bool) -> Failure {
             let next = tally.last_line + 1;
             format!("correct the file from line {next} on, and then submit the rest")
         }
-        _ => resume(tally, is_raw),
+        _ => resume_advice(tally, is_raw),
     };
     failure.with_note(&note)
 }
 
 /// The failure after a signal.
-fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
+fn interrupted(signal: &str, tally: &SubmitProgress, is_raw: bool) -> CliError {
     let committed = match tally.operations {
         0 => "no operation is known to be committed".to_owned(),
         operations => format!(
@@ -188,17 +188,17 @@ fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
             tally.last_line
         ),
     };
-    let next = match (tally.unanswered.front(), tally.unanswered.back()) {
+    let next = match (tally.in_flight.front(), tally.in_flight.back()) {
         (Some((first, _)), Some((last, _))) => {
             format!("lines {first} to {last} may be, too: see `raftctl watch --last 10` before you continue")
         }
-        _ => resume(tally, is_raw),
+        _ => resume_advice(tally, is_raw),
     };
-    Failure::stopped(signal).with_note(&committed).with_note(&next)
+    CliError::stopped(signal).with_note(&committed).with_note(&next)
 }
 
 /// Says how to submit the remaining lines.
-fn resume(tally: &Tally, is_raw: bool) -> String {
+fn resume_advice(tally: &SubmitProgress, is_raw: bool) -> String {
     let raw = if is_raw { " --raw" } else { "" };
     let next = tally.last_line + 1;
     let rest = if tally.has_cr_ends {
@@ -209,27 +209,27 @@ fn resume(tally: &Tally, is_raw: bool) -> String {
     format!("to continue, run `{rest} | raftctl submit --stdin{raw}`")
 }
 
-/// Sends lines and receives answers concurrently, until all are answered or an error occurs. After a signal, it sends no more lines
-/// and only waits for the answers; a second signal also ends that. Returns the signal that left lines unsent or unanswered.
+/// Sends lines and receives responses concurrently, until all lines have a response or an error occurs. After a signal, it sends no more
+/// lines and only waits for the responses; a second signal also ends that. Returns the signal that left lines unsent or in flight.
 async fn pump(
-    mut lines: mpsc::Receiver<Input>,
+    mut lines: mpsc::Receiver<StdinEvent>,
     sender: OperationSender,
     mut receiver: OperationReceiver,
-    tally: &RefCell<Tally>,
-    bar: &ProgressBar,
+    tally: &RefCell<SubmitProgress>,
+    exclusion: &ProgressBar,
     signals: &mut Signals,
 ) -> Result<Option<&'static str>, Error> {
     let receiving = async {
         while let Some(answered) = receiver.next().await {
-            let bytes = tally.borrow_mut().answered(&answered?);
-            bar.inc(bytes);
-            bar.set_message(text::count(tally.borrow().operations, "operation"));
+            let bytes = tally.borrow_mut().record_committed(&answered?);
+            exclusion.inc(bytes);
+            exclusion.set_message(text::count(tally.borrow().operations, "operation"));
         }
         Ok(())
     };
     tokio::pin!(receiving);
     let sent = tokio::select! {
-        // While the sender exists, only an error ends the answers.
+        // While the sender exists, only an error ends the responses.
         answered = &mut receiving => return answered.map(|()| None),
         sent = send(&mut lines, &sender, tally) => sent.map(|()| None),
         signal = signals.next() => Ok(Some(signal)),
@@ -247,48 +247,48 @@ async fn pump(
         signal = second_signal => return Ok(Some(signal)),
     }
     // The last line may not have been sent before the signal.
-    tally.borrow_mut().unanswered.clear();
+    tally.borrow_mut().in_flight.clear();
     sent
 }
 
-/// Sends lines until the end of the input. Operations before an invalid line are still answered.
+/// Sends lines until the end of the input. Operations before an invalid line still get their responses.
 async fn send(
-    lines: &mut mpsc::Receiver<Input>,
+    lines: &mut mpsc::Receiver<StdinEvent>,
     sender: &OperationSender,
-    tally: &RefCell<Tally>,
+    tally: &RefCell<SubmitProgress>,
 ) -> Result<(), Error> {
     while let Some(input) = lines.recv().await {
         match input {
-            Input::Line(Line { number, operation }) => {
-                tally.borrow_mut().sent(number, &operation);
+            StdinEvent::Line(SubmitInputLine { number, operation }) => {
+                tally.borrow_mut().record_sent(number, &operation);
                 if !sender.send(operation).await? {
                     return Ok(());
                 }
             }
-            Input::End { empty_lines } => tally.borrow_mut().empty_lines = empty_lines,
-            Input::Failed(message) => return Err(Error::Invalid(message)),
+            StdinEvent::End { empty_lines } => tally.borrow_mut().empty_lines = empty_lines,
+            StdinEvent::Failed(message) => return Err(Error::Invalid(message)),
         }
     }
     Ok(())
 }
 
 /// Appends the lines that wait as one submission, which keeps their order without a round trip for each.
-struct Groups<'a> {
-    lines: mpsc::Receiver<Input>,
-    options: &'a AppendArgs,
+struct LineGroupAppender<'a> {
+    lines: mpsc::Receiver<StdinEvent>,
+    options: &'a AppendFlags,
     /// The input that did not fit into the previous group.
-    ahead: Option<Input>,
+    ahead: Option<StdinEvent>,
 }
 
-impl Groups<'_> {
+impl LineGroupAppender<'_> {
     /// Appends group after group. Returns the same as [`pump`], or fails if the options do not allow a group.
     async fn append(
         mut self,
         session: &Session,
-        tally: &RefCell<Tally>,
-        bar: &ProgressBar,
+        tally: &RefCell<SubmitProgress>,
+        exclusion: &ProgressBar,
         signals: &mut Signals,
-    ) -> Result<Result<Option<&'static str>, Error>, Failure> {
+    ) -> Result<Result<Option<&'static str>, Error>, CliError> {
         loop {
             let group = tokio::select! {
                 group = self.next(tally) => group,
@@ -300,7 +300,7 @@ impl Groups<'_> {
             };
             self.options.check(group.len())?;
             for line in &group {
-                tally.borrow_mut().sent(line.number, &line.operation);
+                tally.borrow_mut().record_sent(line.number, &line.operation);
             }
             let count = group.len() as u64;
             let append = self.options.append(group.into_iter().map(|line| line.operation));
@@ -321,8 +321,8 @@ impl Groups<'_> {
                 first_index,
                 count,
             };
-            bar.inc(tally.borrow_mut().answered(&answered));
-            bar.set_message(text::count(tally.borrow().operations, "operation"));
+            exclusion.inc(tally.borrow_mut().record_committed(&answered));
+            exclusion.set_message(text::count(tally.borrow().operations, "operation"));
             if stopped.is_some() {
                 return Ok(Ok(stopped));
             }
@@ -330,7 +330,7 @@ impl Groups<'_> {
     }
 
     /// The lines of the next submission; none at the end. If all have to be in one, they are read until they exceed its limits.
-    async fn next(&mut self, tally: &RefCell<Tally>) -> Result<Vec<Line>, Error> {
+    async fn next(&mut self, tally: &RefCell<SubmitProgress>) -> Result<Vec<SubmitInputLine>, Error> {
         let is_single = self.options.is_single();
         let mut group = Vec::new();
         let mut bytes = 0;
@@ -342,7 +342,7 @@ impl Groups<'_> {
                 ahead => ahead,
             };
             match input {
-                Some(Input::Line(line)) => {
+                Some(StdinEvent::Line(line)) => {
                     bytes += line.operation.len() + self.options.bytes();
                     if group.is_empty()
                         || (group.len() < APPEND_OPERATIONS_MAX && bytes <= OPERATION_BYTES_MAX)
@@ -355,12 +355,12 @@ impl Groups<'_> {
                             line.number
                         )));
                     } else {
-                        self.ahead = Some(Input::Line(line));
+                        self.ahead = Some(StdinEvent::Line(line));
                         return Ok(group);
                     }
                 }
-                Some(Input::Failed(message)) if must_wait => return Err(Error::Invalid(message)),
-                Some(Input::End { empty_lines }) => tally.borrow_mut().empty_lines = empty_lines,
+                Some(StdinEvent::Failed(message)) if must_wait => return Err(Error::Invalid(message)),
+                Some(StdinEvent::End { empty_lines }) => tally.borrow_mut().empty_lines = empty_lines,
                 failed_or_none => {
                     self.ahead = failed_or_none;
                     return Ok(group);
@@ -371,19 +371,19 @@ impl Groups<'_> {
 }
 
 /// Reads standard input on a separate thread, as it blocks.
-fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiver<Input>, Failure> {
-    let (sender, receiver) = mpsc::channel(QUEUE);
+fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiver<StdinEvent>, CliError> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     let read = move || {
-        let mut lines = Lines::new(BufReader::with_capacity(256 << 10, stdin()), is_raw);
+        let mut lines = SubmitLineReader::new(BufReader::with_capacity(256 << 10, stdin()), is_raw);
         loop {
             let input = match lines.next() {
-                Ok(Some(line)) => Input::Line(line),
-                Ok(None) => Input::End {
+                Ok(Some(line)) => StdinEvent::Line(line),
+                Ok(None) => StdinEvent::End {
                     empty_lines: lines.empty(),
                 },
-                Err(error) => Input::Failed(format!("{error:#}")),
+                Err(error) => StdinEvent::Failed(format!("{error:#}")),
             };
-            let has_more = matches!(input, Input::Line(_));
+            let has_more = matches!(input, StdinEvent::Line(_));
             has_cr_ends.store(lines.has_cr_ends(), Ordering::Relaxed);
             if sender.blocking_send(input).is_err() || !has_more {
                 return;
@@ -393,7 +393,7 @@ fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiv
     let started = thread::Builder::new().name("stdin".to_owned()).spawn(read);
     started
         .map(|_| receiver)
-        .map_err(|error| Failure::failed(format!("cannot start a thread: {error}; see ulimit -u")))
+        .map_err(|error| CliError::failed(format!("cannot start a thread: {error}; see ulimit -u")))
 }
 
 /// Shown on stderr if that is a terminal; with percentages if standard input is a file.
@@ -406,19 +406,22 @@ fn progress_bar() -> ProgressBar {
         .ok()
         .filter(std::fs::Metadata::is_file)
         .map(|file| file.len());
-    let (bar, template) = match length {
-        Some(length) => (ProgressBar::new(length), "{bar:40} {percent}%  {msg}, {elapsed}"),
+    let (exclusion, template) = match length {
+        Some(length) => (
+            ProgressBar::new(length),
+            "{exclusion:40} {percent}%  {msg}, {elapsed}",
+        ),
         None => (ProgressBar::no_length(), "{spinner} {msg}, {elapsed}"),
     };
     match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
+        Ok(style) => exclusion.with_style(style),
+        Err(_) => exclusion,
     }
 }
 
-fn summary(tally: &Tally, seconds: f64) -> Summary {
+fn summary(tally: &SubmitProgress, seconds: f64) -> SubmitSummary {
     let index = |index| (tally.operations > 0).then_some(index);
-    Summary {
+    SubmitSummary {
         operations: tally.operations,
         empty_lines: tally.empty_lines,
         first_index: index(tally.first_index),
@@ -441,7 +444,7 @@ fn rate(operations: u64, seconds: f64) -> f64 {
     }
 }
 
-fn render(summary: &Summary) -> String {
+fn render(summary: &SubmitSummary) -> String {
     let runs = if summary.runs > 1 {
         format!(" in {} runs", summary.runs)
     } else {
@@ -474,11 +477,11 @@ mod tests {
 
     #[test]
     fn tally_counts_operations_and_runs() {
-        let mut tally = Tally {
-            unanswered: VecDeque::from([(1, 10), (2, 20), (4, 30)]),
-            ..Tally::default()
+        let mut tally = SubmitProgress {
+            in_flight: VecDeque::from([(1, 10), (2, 20), (4, 30)]),
+            ..SubmitProgress::default()
         };
-        assert_eq!(tally.answered(&answered(7, 2)), 30);
+        assert_eq!(tally.record_committed(&answered(7, 2)), 30);
         assert_eq!(
             (
                 tally.operations,
@@ -489,14 +492,14 @@ mod tests {
             ),
             (2, 2, 7, 8, 1)
         );
-        assert_eq!(tally.answered(&answered(9, 1)), 30);
+        assert_eq!(tally.record_committed(&answered(9, 1)), 30);
         assert_eq!(
             (tally.operations, tally.last_line, tally.last_index, tally.runs),
             (3, 4, 9, 1)
         );
-        assert!(tally.unanswered.is_empty());
-        tally.unanswered.push_back((5, 1));
-        tally.answered(&answered(20, 1));
+        assert!(tally.in_flight.is_empty());
+        tally.in_flight.push_back((5, 1));
+        tally.record_committed(&answered(20, 1));
         assert_eq!((tally.first_index, tally.last_index, tally.runs), (7, 20, 2));
     }
 
@@ -514,12 +517,12 @@ mod tests {
             (&no_leader, 2, "`tail -n +4 FILE | raftctl submit --stdin`"),
             (&unknown, 2, "up to line 3 are committed"),
         ] {
-            let tally = Tally {
+            let tally = SubmitProgress {
                 operations,
                 last_line: 3,
-                ..Tally::default()
+                ..SubmitProgress::default()
             };
-            let Failure::Exit { message, .. } = failed(error, &tally, false) else {
+            let CliError::Exit { message, .. } = failed(error, &tally, false) else {
                 unreachable!()
             };
             assert!(message.ends_with(end), "{message}");
@@ -528,10 +531,10 @@ mod tests {
 
     #[test]
     fn interruption_reports_committed_lines_and_how_to_continue() {
-        let mut tally = Tally {
+        let mut tally = SubmitProgress {
             operations: 2,
             last_line: 3,
-            ..Tally::default()
+            ..SubmitProgress::default()
         };
         for (signal, code, unanswered, expected) in [
             (
@@ -548,33 +551,33 @@ mod tests {
                  before you continue",
             ),
         ] {
-            tally.unanswered = unanswered.into();
+            tally.in_flight = unanswered.into();
             let message = expected.to_owned();
             assert_eq!(
                 interrupted(signal, &tally, false),
-                Failure::Exit { code, message }
+                CliError::Exit { code, message }
             );
         }
     }
 
     #[test]
     fn summary_is_printed_on_one_line() {
-        let tally = Tally {
+        let tally = SubmitProgress {
             operations: 1000,
             empty_lines: 1,
             first_index: 5,
             last_index: 1004,
             runs: 1,
-            ..Tally::default()
+            ..SubmitProgress::default()
         };
         assert_eq!(
             render(&summary(&tally, 0.5)),
             "1000 operations committed at index 5..1004, 1 empty line skipped, 0.500 s, 2000 operations/s"
         );
         let nothing = summary(
-            &Tally {
+            &SubmitProgress {
                 empty_lines: 2,
-                ..Tally::default()
+                ..SubmitProgress::default()
             },
             0.0,
         );

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The range of operations that a replicator holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HeldRange {
+pub(super) struct ReplicaLogRange {
     /// Index of the first operation; 0 if it holds none.
     pub(super) first: u64,
     pub(super) commit: u64,
@@ -14,47 +14,47 @@ pub(super) struct HeldRange {
 }
 
 /// Position of a replicator in `--replicators`.
-pub(super) type Replica = usize;
+pub(super) type ReplicaIndex = usize;
 
 /// Looks up the running hash of an operation that a replicator holds.
-pub(super) trait Hashes {
-    async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64>;
+pub(super) trait RunningHashLookup {
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64>;
 }
 
 /// The first operation at which logs differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Difference {
+pub(super) struct LogDivergence {
     pub(super) index: u64,
     /// The logs may differ at an earlier operation that is no longer held.
     pub(super) at_the_latest: bool,
     /// Groups of replicators that agree at this index, the largest first.
-    pub(super) sides: Vec<Vec<Replica>>,
+    pub(super) sides: Vec<Vec<ReplicaIndex>>,
     /// The first group is a majority of all replicators.
     pub(super) has_majority: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(super) struct LogComparisonOutcome {
     /// Replicators whose logs agree as far as they can be compared.
-    pub(super) agree: Vec<Replica>,
-    pub(super) differences: Vec<Difference>,
+    pub(super) agree: Vec<ReplicaIndex>,
+    pub(super) differences: Vec<LogDivergence>,
     /// Replicators that could not be compared, with the reason.
-    pub(super) excluded: BTreeMap<Replica, String>,
+    pub(super) excluded: BTreeMap<ReplicaIndex, String>,
 }
 
 /// A replicator that cannot be compared, with the reason.
-type Excluded = (Replica, String);
+type ExcludedReplica = (ReplicaIndex, String);
 
-/// Compares the logs of the replicators that answered. `total` also counts those that did not.
+/// Compares the logs of the replicators that responded. `total` also counts those that did not.
 pub(super) async fn compare(
-    logs: &BTreeMap<Replica, HeldRange>,
+    logs: &BTreeMap<ReplicaIndex, ReplicaLogRange>,
     total: usize,
-    hashes: &mut impl Hashes,
-) -> Outcome {
-    let mut comparison = Comparison { logs, hashes };
-    let mut outcome = Outcome {
+    hashes: &mut impl RunningHashLookup,
+) -> LogComparisonOutcome {
+    let mut comparison = LogComparison { logs, hashes };
+    let mut outcome = LogComparisonOutcome {
         agree: logs.keys().copied().collect(),
-        ..Outcome::default()
+        ..LogComparisonOutcome::default()
     };
     loop {
         match comparison.first_difference_among(&outcome.agree, total).await {
@@ -62,7 +62,7 @@ pub(super) async fn compare(
             Ok(Some(difference)) => {
                 // The replicators of the majority may still differ at a later operation.
                 let minority = usize::from(difference.has_majority);
-                let differing: Vec<Replica> = difference
+                let differing: Vec<ReplicaIndex> = difference
                     .sides
                     .iter()
                     .skip(minority)
@@ -80,17 +80,17 @@ pub(super) async fn compare(
     }
 }
 
-struct Comparison<'a, H> {
-    logs: &'a BTreeMap<Replica, HeldRange>,
+struct LogComparison<'a, H> {
+    logs: &'a BTreeMap<ReplicaIndex, ReplicaLogRange>,
     hashes: &'a mut H,
 }
 
-impl<H: Hashes> Comparison<'_, H> {
+impl<H: RunningHashLookup> LogComparison<'_, H> {
     async fn first_difference_among(
         &mut self,
-        replicas: &[Replica],
+        replicas: &[ReplicaIndex],
         total: usize,
-    ) -> Result<Option<Difference>, Excluded> {
+    ) -> Result<Option<LogDivergence>, ExcludedReplica> {
         // The longest log overlaps with every other log.
         let Some(&longest) = replicas.iter().max_by_key(|replica| self.held(**replica).commit) else {
             return Ok(None);
@@ -108,17 +108,17 @@ impl<H: Hashes> Comparison<'_, H> {
         // well.
         let first = replicas.iter().map(|&replica| self.held(replica).first);
         let compared_at = first.max().unwrap_or(0).max(index);
-        let mut sides: BTreeMap<u64, Vec<Replica>> = BTreeMap::new();
+        let mut sides: BTreeMap<u64, Vec<ReplicaIndex>> = BTreeMap::new();
         for &replica in replicas {
             if has_hash(self.held(replica), compared_at) {
                 let hash = self.hash(replica, compared_at).await?;
                 sides.entry(hash).or_default().push(replica);
             }
         }
-        let mut sides: Vec<Vec<Replica>> = sides.into_values().collect();
+        let mut sides: Vec<Vec<ReplicaIndex>> = sides.into_values().collect();
         sides.sort_by_key(|side| std::cmp::Reverse(side.len()));
         let has_majority = sides.first().is_some_and(|side| side.len() * 2 > total);
-        Ok(Some(Difference {
+        Ok(Some(LogDivergence {
             index,
             at_the_latest,
             sides,
@@ -129,9 +129,9 @@ impl<H: Hashes> Comparison<'_, H> {
     /// The first index at which two logs are known to differ, and whether they may differ earlier.
     async fn first_difference(
         &mut self,
-        longer: Replica,
-        other: Replica,
-    ) -> Result<Option<(u64, bool)>, Excluded> {
+        longer: ReplicaIndex,
+        other: ReplicaIndex,
+    ) -> Result<Option<(u64, bool)>, ExcludedReplica> {
         let ranges = [self.held(longer), self.held(other)];
         let [long, short] = ranges;
         let last = short.commit;
@@ -163,7 +163,7 @@ impl<H: Hashes> Comparison<'_, H> {
         Ok(Some((differs, differs == begin && begin > 1)))
     }
 
-    async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, Excluded> {
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> Result<u64, ExcludedReplica> {
         let held = self.held(replica);
         if index == held.commit {
             return Ok(held.hash);
@@ -172,7 +172,7 @@ impl<H: Hashes> Comparison<'_, H> {
         found.map_err(|why| (replica, format!("{why:#}")))
     }
 
-    fn held(&self, replica: Replica) -> HeldRange {
+    fn held(&self, replica: ReplicaIndex) -> ReplicaLogRange {
         *self
             .logs
             .get(&replica)
@@ -181,7 +181,7 @@ impl<H: Hashes> Comparison<'_, H> {
 }
 
 /// Whether the replicator can report the running hash at an index.
-pub(super) fn has_hash(held: HeldRange, index: u64) -> bool {
+pub(super) fn has_hash(held: ReplicaLogRange, index: u64) -> bool {
     index == held.commit || (held.first > 0 && (held.first..=held.commit).contains(&index))
 }
 
@@ -190,9 +190,9 @@ mod tests {
     use super::*;
 
     /// The first index and the running hashes of each log.
-    struct Logs(Vec<(u64, Vec<u64>)>);
+    struct MockReplicaLogs(Vec<(u64, Vec<u64>)>);
 
-    impl Logs {
+    impl MockReplicaLogs {
         /// Equal logs of different lengths.
         fn equal(lengths: &[u64]) -> Self {
             Self(
@@ -204,7 +204,7 @@ mod tests {
         }
 
         /// Changes a log from an index on.
-        fn diverged(mut self, replica: Replica, from: u64, salt: u64) -> Self {
+        fn diverged(mut self, replica: ReplicaIndex, from: u64, salt: u64) -> Self {
             let (_, hashes) = &mut self.0[replica];
             for (hash, index) in hashes.iter_mut().zip(1..) {
                 if index >= from {
@@ -215,15 +215,15 @@ mod tests {
         }
 
         /// Drops the operations of a log before an index.
-        fn compacted(mut self, replica: Replica, first: u64) -> Self {
+        fn compacted(mut self, replica: ReplicaIndex, first: u64) -> Self {
             let (begin, hashes) = &mut self.0[replica];
             hashes.drain(..usize::try_from(first - 1).unwrap());
             *begin = first;
             self
         }
 
-        async fn compare(mut self, total: usize) -> Outcome {
-            let held = |(first, hashes): &(u64, Vec<u64>)| HeldRange {
+        async fn compare(mut self, total: usize) -> LogComparisonOutcome {
+            let held = |(first, hashes): &(u64, Vec<u64>)| ReplicaLogRange {
                 first: if hashes.is_empty() { 0 } else { *first },
                 commit: first - 1 + hashes.len() as u64,
                 hash: hashes.last().copied().unwrap_or(0),
@@ -233,8 +233,8 @@ mod tests {
         }
     }
 
-    impl Hashes for Logs {
-        async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64> {
+    impl RunningHashLookup for MockReplicaLogs {
+        async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64> {
             let (first, hashes) = &self.0[replica];
             let at = index.checked_sub(*first).and_then(|at| usize::try_from(at).ok());
             at.and_then(|at| hashes.get(at).copied())
@@ -242,8 +242,8 @@ mod tests {
         }
     }
 
-    fn difference(index: u64, sides: &[&[Replica]], has_majority: bool) -> Difference {
-        Difference {
+    fn difference(index: u64, sides: &[&[ReplicaIndex]], has_majority: bool) -> LogDivergence {
+        LogDivergence {
             index,
             at_the_latest: false,
             sides: sides.iter().map(|side| side.to_vec()).collect(),
@@ -254,14 +254,16 @@ mod tests {
     #[tokio::test]
     async fn logs_of_different_lengths_agree_if_the_longer_continues_the_shorter() {
         for lengths in [&[0, 0, 0][..], &[7, 7, 7, 7, 7], &[1, 900, 0, 899, 3], &[5]] {
-            let outcome = Logs::equal(lengths).compare(lengths.len()).await;
+            let outcome = MockReplicaLogs::equal(lengths).compare(lengths.len()).await;
             assert_eq!(outcome.agree.len(), lengths.len(), "{lengths:?}: {outcome:?}");
             assert!(
                 outcome.differences.is_empty() && outcome.excluded.is_empty(),
                 "{outcome:?}"
             );
         }
-        let compacted = Logs::equal(&[50, 60, 60]).compacted(1, 40).compacted(2, 50);
+        let compacted = MockReplicaLogs::equal(&[50, 60, 60])
+            .compacted(1, 40)
+            .compacted(2, 50);
         assert_eq!(compacted.compare(3).await.agree, [0, 1, 2]);
     }
 
@@ -269,8 +271,11 @@ mod tests {
     async fn first_difference_is_found_at_any_index() {
         for from in 1..=40 {
             for corrupt in 0..5 {
-                let outcome = Logs::equal(&[40; 5]).diverged(corrupt, from, 1).compare(5).await;
-                let others: Vec<Replica> = (0..5).filter(|&other| other != corrupt).collect();
+                let outcome = MockReplicaLogs::equal(&[40; 5])
+                    .diverged(corrupt, from, 1)
+                    .compare(5)
+                    .await;
+                let others: Vec<ReplicaIndex> = (0..5).filter(|&other| other != corrupt).collect();
                 assert_eq!(
                     outcome.differences,
                     [difference(from, &[&others, &[corrupt]], true)],
@@ -283,7 +288,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_diverged_replica_is_reported() {
-        let outcome = Logs::equal(&[40, 30, 40, 35, 40])
+        let outcome = MockReplicaLogs::equal(&[40, 30, 40, 35, 40])
             .diverged(0, 17, 1)
             .diverged(3, 33, 2)
             .compare(5)
@@ -300,19 +305,22 @@ mod tests {
 
     #[tokio::test]
     async fn no_replica_agrees_without_a_majority() {
-        let outcome = Logs::equal(&[9, 9]).diverged(1, 4, 1).compare(2).await;
+        let outcome = MockReplicaLogs::equal(&[9, 9]).diverged(1, 4, 1).compare(2).await;
         assert_eq!(outcome.differences.len(), 1);
         assert!(
             !outcome.differences[0].has_majority && outcome.agree.is_empty(),
             "{outcome:?}"
         );
-        let outcome = Logs::equal(&[9, 9, 9]).diverged(1, 4, 1).compare(5).await;
+        let outcome = MockReplicaLogs::equal(&[9, 9, 9])
+            .diverged(1, 4, 1)
+            .compare(5)
+            .await;
         assert!(!outcome.differences[0].has_majority, "two of five: {outcome:?}");
     }
 
     #[tokio::test]
     async fn difference_in_dropped_operations_is_found_at_the_first_held_index() {
-        let outcome = Logs::equal(&[40, 40, 40])
+        let outcome = MockReplicaLogs::equal(&[40, 40, 40])
             .compacted(1, 20)
             .diverged(2, 1, 1)
             .compare(3)
@@ -325,13 +333,16 @@ mod tests {
             difference(1, &[&[0, 1], &[2]], true),
             "replica 1 begins after the difference"
         );
-        let outcome = Logs::equal(&[40, 10]).compacted(0, 20).compare(2).await;
+        let outcome = MockReplicaLogs::equal(&[40, 10])
+            .compacted(0, 20)
+            .compare(2)
+            .await;
         assert_eq!(
             outcome.excluded.keys().copied().collect::<Vec<_>>(),
             [1],
             "{outcome:?}"
         );
-        let all = Logs::equal(&[40, 40, 40]).diverged(2, 1, 1);
+        let all = MockReplicaLogs::equal(&[40, 40, 40]).diverged(2, 1, 1);
         let all = all.compacted(0, 20).compacted(1, 20).compacted(2, 20);
         let outcome = all.compare(3).await;
         assert_eq!(outcome.differences[0].index, 20);

@@ -17,17 +17,22 @@ use raftlog_proto::v1::{GetLogStatusResponse, GetResultHashesResponse, NodeStatu
 
 use crate::{
     cluster_status,
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::duration,
-    output::Output,
-    replicators::{self, Replicators},
+    output::BufferedStdout,
+    replicators::{self, DiscoveredReplicators},
     text,
 };
-use compare::{Difference, Hashes, HeldRange, Outcome, Replica, compare, has_hash};
-use report::{At, DifferenceView, HashPair, NodeView, ReplicatorView, Report, Side};
-use results::Results;
-use scrub::ChunksView;
+use compare::{
+    LogComparisonOutcome, LogDivergence, ReplicaIndex, ReplicaLogRange, RunningHashLookup, compare, has_hash,
+};
+use report::{
+    ComparedOperationView, DivergenceSideView, HashPair, LogDivergenceView, VerifiedNodeView,
+    VerifiedReplicatorView, VerifyReport,
+};
+use results::VerifyResultsSection;
+use scrub::ChunkScrubView;
 
 /// The time that the replicators get to receive the operations that the nodes have committed.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -51,13 +56,13 @@ pub(crate) struct VerifyArgs {
     no_scrub: bool,
 }
 
-/// Compares all replicas and prints a report. Fails unless all of them answered and agree.
-pub(crate) async fn run(common: &Common, arguments: &VerifyArgs) -> Result<(), Failure> {
+/// Compares all replicas and prints a report. Fails unless all of them responded and agree.
+pub(crate) async fn run(common: &CommandContext, arguments: &VerifyArgs) -> Result<(), CliError> {
     let bar = progress_bar();
     let report = verify(common, arguments, &bar).await;
     bar.finish_and_clear();
     let report = report?;
-    Output::stdout().result(
+    BufferedStdout::stdout().result(
         common.output,
         &report,
         || report.render(),
@@ -65,10 +70,10 @@ pub(crate) async fn run(common: &Common, arguments: &VerifyArgs) -> Result<(), F
     )?;
     let unfinished = arguments
         .scrub_timeout
-        .and_then(|_| report.chunks.iter().find_map(ChunksView::unchecked));
+        .and_then(|_| report.chunks.iter().find_map(ChunkScrubView::unchecked));
     match report.problem().or(unfinished) {
         None => Ok(()),
-        Some(problem) => Err(Failure::failed(problem)),
+        Some(problem) => Err(CliError::failed(problem)),
     }
 }
 
@@ -81,14 +86,18 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> Result<Report, Failure> {
+async fn verify(
+    common: &CommandContext,
+    arguments: &VerifyArgs,
+    bar: &ProgressBar,
+) -> Result<VerifyReport, CliError> {
     let timeout = arguments.timeout;
     bar.set_message("requesting the status of nodes and replicators");
     let options = Options {
         timeout,
         ..Options::default()
     };
-    let Replicators {
+    let DiscoveredReplicators {
         endpoints: replicators,
         missing,
     } = replicators::find(common, timeout).await?;
@@ -97,7 +106,7 @@ async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> R
     let client = common.client_of(nodes(common, options, timeout).await?, options)?;
     let nodes = fetch_node_statuses(&client, timeout).await;
     let committed = nodes.values().flatten().map(|status| status.commit_index).max();
-    let mut lookup = Lookup {
+    let mut lookup = ReplicatorLookup {
         replicators: &replicators,
         log: common.log_of(replicators.clone(), options)?,
         timeout,
@@ -106,7 +115,7 @@ async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> R
     let statuses = lookup.statuses(committed.unwrap_or(0)).await;
     let lacks_hash = |status: &GetLogStatusResponse| status.commit_index > 0 && status.commit_hash == 0;
     if statuses.values().flatten().any(lacks_hash) {
-        return Err(Failure::failed(
+        return Err(CliError::failed(
             "nothing was compared, as this client gets no hashes: use a client with the permission read without prefixes",
         ));
     }
@@ -127,7 +136,7 @@ async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> R
         if let Ok(status) = status {
             held.insert(
                 replica,
-                HeldRange {
+                ReplicaLogRange {
                     first: status.first_index,
                     commit: status.commit_index,
                     hash: commit_hashes(status).combined(),
@@ -153,7 +162,7 @@ async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> R
         let unreachable = status
             .and_then(|status| status.as_ref().err())
             .map(|why| format!("{why:#}"));
-        ReplicatorView {
+        VerifiedReplicatorView {
             endpoint: endpoint.to_string(),
             node: answered.map_or(0, |status| status.node),
             first_index: answered.map_or(0, |status| status.first_index),
@@ -162,23 +171,27 @@ async fn verify(common: &Common, arguments: &VerifyArgs, bar: &ProgressBar) -> R
             problem: unreachable.or_else(|| outcome.excluded.get(&replica).cloned()),
         }
     });
-    let missing = missing.into_iter().map(|problem| ReplicatorView {
+    let missing = missing.into_iter().map(|problem| VerifiedReplicatorView {
         problem: Some(problem),
-        ..ReplicatorView::default()
+        ..VerifiedReplicatorView::default()
     });
-    let report = Report::new(
+    let report = VerifyReport::new(
         views.chain(missing).collect(),
         node_views,
         differences,
-        Results(results),
+        VerifyResultsSection(results),
     );
     let wait = (!arguments.no_scrub).then_some(arguments.scrub_timeout.unwrap_or(SCRUB_WAIT));
     Ok(report.with_chunks(lookup.chunks(&statuses, &nodes, wait).await))
 }
 
 /// The addresses of all nodes to compare. If the user gives the replicators too, a member that is known only from other members counts only
-/// if it answers, because it may be out of reach from here.
-async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<Vec<Endpoint>, Failure> {
+/// if it responds, because it may be out of reach from here.
+async fn nodes(
+    common: &CommandContext,
+    options: Options,
+    timeout: Duration,
+) -> Result<Vec<Endpoint>, CliError> {
     let client = common.client(options)?;
     let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
     let is_compared = |node: &&raftlog_health::Observation| {
@@ -188,18 +201,18 @@ async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<V
         .iter()
         .filter(is_compared)
         .map(|node| Endpoint::parse(&node.endpoint));
-    endpoints.collect::<Result<_, _>>().map_err(Failure::failed)
+    endpoints.collect::<Result<_, _>>().map_err(CliError::failed)
 }
 
 /// Fails if the replicas, each with its cluster ID or 0, belong to different clusters. Their logs differ although each is intact.
-fn check_clusters(replicas: impl Iterator<Item = (String, u64)>) -> Result<(), Failure> {
+fn check_clusters(replicas: impl Iterator<Item = (String, u64)>) -> Result<(), CliError> {
     let mut members = replicas.filter(|(_, cluster)| *cluster != 0);
     let Some((first, expected)) = members.next() else {
         return Ok(());
     };
     match members.find(|(_, cluster)| *cluster != expected) {
         None => Ok(()),
-        Some((other, cluster)) => Err(Failure::failed(format!(
+        Some((other, cluster)) => Err(CliError::failed(format!(
             "nothing was compared: the {first} belongs to cluster {}, and the {other} to cluster {}; give --endpoints and --replicators \
              of the same cluster",
             text::id(expected),
@@ -208,9 +221,9 @@ fn check_clusters(replicas: impl Iterator<Item = (String, u64)>) -> Result<(), F
     }
 }
 
-type Statuses<T> = BTreeMap<usize, anyhow::Result<T>>;
+type StatusResponses<T> = BTreeMap<usize, anyhow::Result<T>>;
 
-async fn fetch_node_statuses(client: &Client, timeout: Duration) -> Statuses<NodeStatus> {
+async fn fetch_node_statuses(client: &Client, timeout: Duration) -> StatusResponses<NodeStatus> {
     let requests = client.endpoints().into_iter().map(|endpoint| {
         let client = client.clone();
         tokio::spawn(async move {
@@ -230,29 +243,29 @@ async fn fetch_node_statuses(client: &Client, timeout: Duration) -> Statuses<Nod
 /// Waits for all responses and returns them by the position of their request.
 async fn join_all<T>(
     requests: Vec<tokio::task::JoinHandle<Result<T, raftlog_client::Error>>>,
-) -> Statuses<T> {
-    let mut answers = BTreeMap::new();
+) -> StatusResponses<T> {
+    let mut responses = BTreeMap::new();
     for (number, task) in requests.into_iter().enumerate() {
-        let answer = match task.await {
-            Ok(answer) => answer.map_err(anyhow::Error::msg),
+        let response = match task.await {
+            Ok(response) => response.map_err(anyhow::Error::msg),
             Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
         };
-        answers.insert(number, answer);
+        responses.insert(number, response);
     }
-    answers
+    responses
 }
 
 /// Sends requests to the replicators.
-struct Lookup<'a> {
+struct ReplicatorLookup<'a> {
     replicators: &'a [Endpoint],
     log: OperationLog,
     timeout: Duration,
     bar: &'a ProgressBar,
 }
 
-impl Lookup<'_> {
+impl ReplicatorLookup<'_> {
     /// Returns the status of all replicators once any of them holds the operations up to `committed`, or after [`LAG_MAX`].
-    async fn statuses(&self, committed: u64) -> Statuses<GetLogStatusResponse> {
+    async fn statuses(&self, committed: u64) -> StatusResponses<GetLogStatusResponse> {
         let deadline = Instant::now() + LAG_MAX;
         loop {
             let requests = self.replicators.iter().cloned().map(|endpoint| {
@@ -274,8 +287,8 @@ impl Lookup<'_> {
     }
 
     /// Returns the hashes of the results of these replicators, once they have executed the operations that they hold, or after [`LAG_MAX`].
-    /// Replicators that do not or cannot answer are left out: their results are unknown.
-    async fn results(&self, held: &BTreeMap<Replica, HeldRange>) -> Vec<GetResultHashesResponse> {
+    /// Replicators that do not or cannot respond are left out: their results are unknown.
+    async fn results(&self, held: &BTreeMap<ReplicaIndex, ReplicaLogRange>) -> Vec<GetResultHashesResponse> {
         self.bar.set_message("comparing results");
         let deadline = Instant::now() + LAG_MAX;
         loop {
@@ -288,31 +301,31 @@ impl Lookup<'_> {
                 let timeout = self.timeout;
                 tokio::spawn(async move { log.result_hashes_of(&endpoint, 0, timeout).await })
             });
-            let answers = join_all(requests.collect()).await.into_values().zip(commits);
-            let answers = answers.filter_map(|(answer, commit)| Some((answer.ok()??, commit)));
-            let answers: Vec<_> = answers.collect();
+            let responses = join_all(requests.collect()).await.into_values().zip(commits);
+            let responses = responses.filter_map(|(response, commit)| Some((response.ok()??, commit)));
+            let responses: Vec<_> = responses.collect();
             let is_behind = |(results, commit): &(GetResultHashesResponse, u64)| {
                 !results.results.is_empty() && results.executed_index < *commit
             };
-            if !answers.iter().any(is_behind) || Instant::now() > deadline {
-                return answers.into_iter().map(|(results, _)| results).collect();
+            if !responses.iter().any(is_behind) || Instant::now() > deadline {
+                return responses.into_iter().map(|(results, _)| results).collect();
             }
             tokio::time::sleep(RESULTS_INTERVAL).await;
         }
     }
 
-    async fn operation(&self, replica: Replica, index: u64) -> anyhow::Result<At> {
+    async fn operation(&self, replica: ReplicaIndex, index: u64) -> anyhow::Result<ComparedOperationView> {
         let endpoint = self.replicators.get(replica).context("no such replicator")?;
         self.bar.set_message(format!("comparing index {index}"));
         let operation = self.log.operation_of(endpoint, index, self.timeout).await;
         operation
-            .map(|operation| At::new(&operation))
+            .map(|operation| ComparedOperationView::new(&operation))
             .map_err(anyhow::Error::msg)
     }
 }
 
-impl Hashes for Lookup<'_> {
-    async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64> {
+impl RunningHashLookup for ReplicatorLookup<'_> {
+    async fn hash(&mut self, replica: ReplicaIndex, index: u64) -> anyhow::Result<u64> {
         self.operation(replica, index)
             .await
             .map(|at| at.hashes.combined())
@@ -321,11 +334,11 @@ impl Hashes for Lookup<'_> {
 
 /// Adds the operation that each group of replicators holds at the index of a difference.
 async fn view(
-    difference: &Difference,
-    held: &BTreeMap<Replica, HeldRange>,
-    statuses: &Statuses<GetLogStatusResponse>,
-    lookup: &mut Lookup<'_>,
-) -> DifferenceView {
+    difference: &LogDivergence,
+    held: &BTreeMap<ReplicaIndex, ReplicaLogRange>,
+    statuses: &StatusResponses<GetLogStatusResponse>,
+    lookup: &mut ReplicatorLookup<'_>,
+) -> LogDivergenceView {
     let mut sides = Vec::new();
     for side in &difference.sides {
         let mut at = None;
@@ -341,13 +354,13 @@ async fn view(
             .iter()
             .filter_map(|replica| statuses.get(replica)?.as_ref().ok());
         let endpoints = side.iter().filter_map(|&replica| lookup.replicators.get(replica));
-        sides.push(Side {
+        sides.push(DivergenceSideView {
             nodes: numbers.map(|status| status.node).collect(),
             replicators: endpoints.map(Endpoint::to_string).collect(),
             at,
         });
     }
-    DifferenceView {
+    LogDivergenceView {
         index: difference.index,
         at_the_latest: difference.at_the_latest,
         majority: difference.has_majority,
@@ -358,11 +371,11 @@ async fn view(
 /// Compares the hashes of each node with the replicators that agree.
 async fn compare_nodes(
     endpoints: &[Endpoint],
-    nodes: &Statuses<NodeStatus>,
-    statuses: &Statuses<GetLogStatusResponse>,
-    outcome: &Outcome,
-    lookup: &Lookup<'_>,
-) -> Vec<NodeView> {
+    nodes: &StatusResponses<NodeStatus>,
+    statuses: &StatusResponses<GetLogStatusResponse>,
+    outcome: &LogComparisonOutcome,
+    lookup: &ReplicatorLookup<'_>,
+) -> Vec<VerifiedNodeView> {
     let agreeing = outcome
         .agree
         .iter()
@@ -371,7 +384,7 @@ async fn compare_nodes(
     let mut views = Vec::new();
     for (endpoint, status) in endpoints.iter().zip(nodes.values()) {
         let known = status.as_ref().ok();
-        let view = NodeView {
+        let view = VerifiedNodeView {
             endpoint: endpoint.to_string(),
             changed_result_index: known.and_then(raftlog_health::member::changed_result),
             differing_output_index: known.and_then(raftlog_health::member::differing_output),
@@ -379,23 +392,23 @@ async fn compare_nodes(
                 .map(raftlog_health::member::dropped_fields)
                 .unwrap_or_default()
                 .to_vec(),
-            ..NodeView::default()
+            ..VerifiedNodeView::default()
         };
         views.push(match status {
-            Err(why) => NodeView {
+            Err(why) => VerifiedNodeView {
                 problem: Some(format!("{why:#}")),
                 ..view
             },
             Ok(status) => {
                 let agrees = compare_node(status, &agreeing, lookup).await;
-                NodeView {
+                VerifiedNodeView {
                     node: status.node,
                     commit_index: status.commit_index,
                     agrees: agrees
                         .as_ref()
                         .ok()
-                        .map(|agreement| *agreement != Agreement::Differs),
-                    attributes_unchecked: matches!(agrees, Ok(Agreement::InData)),
+                        .map(|agreement| *agreement != NodeLogAgreement::Differs),
+                    attributes_unchecked: matches!(agrees, Ok(NodeLogAgreement::DataOnly)),
                     problem: agrees.err().map(|why| format!("{why:#}")),
                     ..view
                 }
@@ -406,10 +419,10 @@ async fn compare_nodes(
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Agreement {
-    Whole,
+enum NodeLogAgreement {
+    Full,
     /// The attributes could not be compared.
-    InData,
+    DataOnly,
     Differs,
 }
 
@@ -423,19 +436,19 @@ fn commit_hashes(status: &GetLogStatusResponse) -> HashPair {
 /// Whether a node agrees with the replicators; an error if it cannot be compared.
 async fn compare_node(
     status: &NodeStatus,
-    agreeing: &[(Replica, &GetLogStatusResponse)],
-    lookup: &Lookup<'_>,
-) -> anyhow::Result<Agreement> {
+    agreeing: &[(ReplicaIndex, &GetLogStatusResponse)],
+    lookup: &ReplicatorLookup<'_>,
+) -> anyhow::Result<NodeLogAgreement> {
     let index = status.commit_index;
     if index == 0 {
-        return Ok(Agreement::Whole);
+        return Ok(NodeLogAgreement::Full);
     }
     let hash = status
         .commit_hash
         .context("it does not report the running hash of its committed operations")?;
     let holds = |log: &GetLogStatusResponse| {
         has_hash(
-            HeldRange {
+            ReplicaLogRange {
                 first: log.first_index,
                 commit: log.commit_index,
                 hash: 0,
@@ -456,7 +469,7 @@ async fn compare_node(
     };
     let committed = hashes_at(index).await?;
     if committed.running != hash {
-        return Ok(Agreement::Differs);
+        return Ok(NodeLogAgreement::Differs);
     }
     // A node reports its attributes hash only for its last operation, which under load is committed a moment later.
     let deadline = Instant::now() + LAG_MAX;
@@ -467,14 +480,14 @@ async fn compare_node(
         match hashes_at(status.last_index).await {
             Ok(last) if last.running == status.running_hash => break last,
             Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-            _ => return Ok(Agreement::InData),
+            _ => return Ok(NodeLogAgreement::DataOnly),
         }
     };
     let is_equal = last.attributes == 0 || last.attributes == status.attributes_hash;
     Ok(if is_equal {
-        Agreement::Whole
+        NodeLogAgreement::Full
     } else {
-        Agreement::Differs
+        NodeLogAgreement::Differs
     })
 }
 
@@ -491,7 +504,7 @@ mod tests {
         for clusters in [[0, 0, 0], [7, 7, 7], [0, 7, 7], [7, 0, 7]] {
             assert_eq!(check(clusters), Ok(()), "{clusters:?}");
         }
-        let Err(Failure::Exit { message, .. }) = check([7, 7, 8]) else {
+        let Err(CliError::Exit { message, .. }) = check([7, 7, 8]) else {
             panic!("different clusters were compared")
         };
         let expected = "the node at n:1 belongs to cluster 0000000000000007, and the replicator at r:2 to cluster 0000000000000008;";

@@ -3,28 +3,28 @@
 use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
-use super::results::Results;
-use super::scrub::{self, ChunksView};
-use crate::{attributes::Attributes, text};
+use super::results::VerifyResultsSection;
+use super::scrub::{self, ChunkScrubView};
+use crate::{attributes::OperationAttributesView, text};
 
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
-    /// All replicators and nodes answered and agree, no chunk is known to be damaged, and the state machines gave equal results.
+pub(super) struct VerifyReport {
+    /// All replicators and nodes responded and agree, no chunk is known to be damaged, and the state machines gave equal results.
     pub(super) equal: bool,
     /// The lowest commit index among the replicators that agree.
     pub(super) equal_up_to: u64,
-    pub(super) replicators: Vec<ReplicatorView>,
-    pub(super) nodes: Vec<NodeView>,
-    pub(super) differences: Vec<DifferenceView>,
-    pub(super) results: Results,
-    pub(super) chunks: Vec<ChunksView>,
+    pub(super) replicators: Vec<VerifiedReplicatorView>,
+    pub(super) nodes: Vec<VerifiedNodeView>,
+    pub(super) differences: Vec<LogDivergenceView>,
+    pub(super) results: VerifyResultsSection,
+    pub(super) chunks: Vec<ChunkScrubView>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct ReplicatorView {
+pub(super) struct VerifiedReplicatorView {
     /// Empty if it is not known.
     pub(super) endpoint: String,
-    /// Number of its node; 0 if it did not answer.
+    /// Number of its node; 0 if it did not respond.
     pub(super) node: u32,
     pub(super) first_index: u64,
     pub(super) commit_index: u64,
@@ -35,7 +35,7 @@ pub(super) struct ReplicatorView {
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct NodeView {
+pub(super) struct VerifiedNodeView {
     pub(super) endpoint: String,
     pub(super) node: u32,
     pub(super) commit_index: u64,
@@ -57,10 +57,10 @@ pub(super) struct NodeView {
     pub(super) problem: Option<String>,
 }
 
-impl NodeView {
-    /// The worst that its replicator reports of its state machine. Equal logs and results do not show it.
-    fn flaw(&self) -> Option<String> {
-        let flaw = if !self.dropped_fields.is_empty() {
+impl VerifiedNodeView {
+    /// The most severe problem that its replicator reports of its state machine. Equal logs and results do not show it.
+    fn state_machine_problem(&self) -> Option<String> {
+        let defect = if !self.dropped_fields.is_empty() {
             format!("has dropped stored values of {}", self.dropped_fields.join(", "))
         } else if let Some(index) = self.changed_result_index {
             format!("applied operation {index} again with another result than before")
@@ -70,33 +70,33 @@ impl NodeView {
                 self.differing_output_index?
             )
         };
-        Some(format!("the state machine of node {} {flaw}", self.node))
+        Some(format!("the state machine of node {} {defect}", self.node))
     }
 }
 
 /// The first operation at which replicators differ.
 #[derive(Debug, Serialize)]
-pub(super) struct DifferenceView {
+pub(super) struct LogDivergenceView {
     pub(super) index: u64,
     /// They may differ at an earlier operation that is no longer held.
     pub(super) at_the_latest: bool,
     /// The first group is a majority of all replicators.
     pub(super) majority: bool,
-    pub(super) sides: Vec<Side>,
+    pub(super) sides: Vec<DivergenceSideView>,
 }
 
 /// A group of replicators that agree with each other.
 #[derive(Debug, Serialize)]
-pub(super) struct Side {
+pub(super) struct DivergenceSideView {
     pub(super) nodes: Vec<u32>,
     pub(super) replicators: Vec<String>,
     /// The operation that they hold at the index.
-    pub(super) at: Option<At>,
+    pub(super) at: Option<ComparedOperationView>,
 }
 
 /// An operation, printed for comparison.
 #[derive(Debug, Serialize)]
-pub(super) struct At {
+pub(super) struct ComparedOperationView {
     pub(super) term: u64,
     #[serde(skip)]
     pub(super) hashes: HashPair,
@@ -104,7 +104,7 @@ pub(super) struct At {
     attributes_hash: String,
     operation: String,
     #[serde(flatten)]
-    attributes: Attributes,
+    attributes: OperationAttributesView,
 }
 
 /// The two chained hashes at an index.
@@ -122,7 +122,7 @@ impl HashPair {
     }
 }
 
-impl At {
+impl ComparedOperationView {
     pub(super) fn new(operation: &LoggedOperation) -> Self {
         Self {
             term: operation.term,
@@ -131,25 +131,25 @@ impl At {
                 attributes: operation.attributes_hash,
             },
             attributes_hash: format!("{:016x}", operation.attributes_hash),
-            attributes: Attributes::of(operation),
+            attributes: OperationAttributesView::of(operation),
             running_hash: format!("{:016x}", operation.running_hash),
             operation: text::printable(&operation.data),
         }
     }
 }
 
-impl Report {
+impl VerifyReport {
     pub(super) fn new(
-        replicators: Vec<ReplicatorView>,
-        nodes: Vec<NodeView>,
-        differences: Vec<DifferenceView>,
-        results: Results,
+        replicators: Vec<VerifiedReplicatorView>,
+        nodes: Vec<VerifiedNodeView>,
+        differences: Vec<LogDivergenceView>,
+        results: VerifyResultsSection,
     ) -> Self {
         let agreeing = replicators.iter().filter(|replicator| replicator.agrees);
         Self {
             equal: replicators.iter().all(|replicator| replicator.agrees)
                 && nodes.iter().all(|node| node.agrees == Some(true))
-                && nodes.iter().all(|node| node.flaw().is_none())
+                && nodes.iter().all(|node| node.state_machine_problem().is_none())
                 && results.0.diverged().is_none(),
             equal_up_to: agreeing
                 .map(|replicator| replicator.commit_index)
@@ -163,7 +163,7 @@ impl Report {
         }
     }
 
-    pub(super) fn with_chunks(mut self, chunks: Vec<ChunksView>) -> Self {
+    pub(super) fn with_chunks(mut self, chunks: Vec<ChunkScrubView>) -> Self {
         self.equal &= chunks.iter().all(|view| view.damage().is_none());
         self.chunks = chunks;
         self
@@ -194,7 +194,8 @@ impl Report {
             };
             let nodes = self.nodes.iter().filter(|node| node.agrees == Some(true)).count();
             // If the results differ, the line says that only the operations are equal.
-            let differ = self.results.0.diverged().is_some() || self.flaws().next().is_some();
+            let differ =
+                self.results.0.diverged().is_some() || self.state_machine_problems().next().is_some();
             let subject = if differ { "operations are " } else { "" };
             lines.push(format!(
                 "{subject}equal up to index {} on {agreeing} of {asked} replicators{further}; {nodes} of {} nodes agree",
@@ -204,10 +205,10 @@ impl Report {
         }
         for difference in &self.differences {
             lines.push(difference.description());
-            lines.extend(difference.sides.iter().map(Side::line));
+            lines.extend(difference.sides.iter().map(DivergenceSideView::line));
         }
         lines.extend(self.results.lines(asked));
-        lines.extend(self.flaws());
+        lines.extend(self.state_machine_problems());
         for node in self.nodes.iter().filter(|node| node.agrees == Some(false)) {
             lines.push(format!(
                 "node {} at {} holds something else at or before index {}",
@@ -225,8 +226,10 @@ impl Report {
         lines.join("\n")
     }
 
-    fn flaws(&self) -> impl Iterator<Item = String> {
-        self.nodes.iter().filter_map(NodeView::flaw)
+    fn state_machine_problems(&self) -> impl Iterator<Item = String> {
+        self.nodes
+            .iter()
+            .filter_map(VerifiedNodeView::state_machine_problem)
     }
 
     fn not_compared(&self) -> Vec<String> {
@@ -262,11 +265,11 @@ impl Report {
                 node.endpoint, node.commit_index
             ));
         }
-        if let Some(damage) = self.chunks.iter().find_map(ChunksView::damage) {
+        if let Some(damage) = self.chunks.iter().find_map(ChunkScrubView::damage) {
             return Some(format!("{damage}: delete nothing, and see raftctl explain"));
         }
         // A replacement of the member would not help if the new rules are the cause.
-        if let Some(changed) = self.flaws().next() {
+        if let Some(changed) = self.state_machine_problems().next() {
             return Some(format!(
                 "{changed}: run its previous version again, or see raftctl explain"
             ));
@@ -288,7 +291,7 @@ impl Report {
         ))
     }
 
-    fn remedy(&self, difference: &DifferenceView) -> String {
+    fn remedy(&self, difference: &LogDivergenceView) -> String {
         if !difference.majority {
             return "no majority agrees, so the right operations are unknown: stop the cluster and compare with your own \
                     records"
@@ -310,7 +313,7 @@ impl Report {
     }
 }
 
-impl DifferenceView {
+impl LogDivergenceView {
     fn description(&self) -> String {
         let from = if self.at_the_latest {
             "at the latest at"
@@ -334,7 +337,7 @@ impl DifferenceView {
     }
 }
 
-impl Side {
+impl DivergenceSideView {
     fn line(&self) -> String {
         let held = self.at.as_ref().map_or_else(
             || "hold something that could not be read".to_owned(),
@@ -356,8 +359,8 @@ impl Side {
 mod tests {
     use super::*;
 
-    fn replicator(node: u32, commit_index: u64, agrees: bool) -> ReplicatorView {
-        ReplicatorView {
+    fn replicator(node: u32, commit_index: u64, agrees: bool) -> VerifiedReplicatorView {
+        VerifiedReplicatorView {
             endpoint: format!("r:{node}"),
             node,
             first_index: 1,
@@ -367,8 +370,8 @@ mod tests {
         }
     }
 
-    fn node(node: u32, agrees: Option<bool>) -> NodeView {
-        NodeView {
+    fn node(node: u32, agrees: Option<bool>) -> VerifiedNodeView {
+        VerifiedNodeView {
             endpoint: format!("n:{node}"),
             node,
             commit_index: 9,
@@ -381,13 +384,13 @@ mod tests {
         }
     }
 
-    fn difference(majority: bool) -> DifferenceView {
-        let side = |nodes: &[u32]| Side {
+    fn difference(majority: bool) -> LogDivergenceView {
+        let side = |nodes: &[u32]| DivergenceSideView {
             nodes: nodes.to_vec(),
             replicators: nodes.iter().map(|node| format!("r:{node}")).collect(),
             at: None,
         };
-        DifferenceView {
+        LogDivergenceView {
             index: 7,
             at_the_latest: false,
             majority,
@@ -399,7 +402,7 @@ mod tests {
     fn report_shows_the_range_that_is_equal() {
         let nodes = || (1..=3).map(|number| node(number, Some(true))).collect();
         let all = (1..=3).map(|number| replicator(number, 9, true)).collect();
-        let report = Report::new(all, nodes(), vec![], Results::default());
+        let report = VerifyReport::new(all, nodes(), vec![], VerifyResultsSection::default());
         assert_eq!(
             report.render(),
             "equal up to index 9 on 3 of 3 replicators; 3 of 3 nodes agree"
@@ -410,7 +413,7 @@ mod tests {
             replicator(2, 4, true),
             replicator(3, 9, true),
         ];
-        let report = Report::new(behind, nodes(), vec![], Results::default());
+        let report = VerifyReport::new(behind, nodes(), vec![], VerifyResultsSection::default());
         assert_eq!(
             report.render(),
             "equal up to index 4 on 3 of 3 replicators, up to index 9 on 2 of 3; 3 of 3 nodes agree"
@@ -425,7 +428,12 @@ mod tests {
             replicator(3, 9, false),
         ];
         let nodes = vec![node(1, Some(true)), node(2, Some(true)), node(3, Some(false))];
-        let report = Report::new(replicators, nodes, vec![difference(true)], Results::default());
+        let report = VerifyReport::new(
+            replicators,
+            nodes,
+            vec![difference(true)],
+            VerifyResultsSection::default(),
+        );
         let text = report.render();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
@@ -462,11 +470,11 @@ mod tests {
                 .into_iter()
                 .zip(1..)
                 .map(|(agrees, number)| node(number, agrees));
-            let report = Report::new(
+            let report = VerifyReport::new(
                 replicators(),
                 nodes.collect(),
                 vec![difference(majority)],
-                Results::default(),
+                VerifyResultsSection::default(),
             );
             let problem = report.problem().unwrap();
             assert!(!report.equal && !problem.contains('\n'));
@@ -476,7 +484,7 @@ mod tests {
         }
         let nodes = vec![node(1, Some(true)), node(2, None), node(3, Some(true))];
         let all = (1..=3).map(|number| replicator(number, 9, true)).collect();
-        let report = Report::new(all, nodes, vec![], Results::default());
+        let report = VerifyReport::new(all, nodes, vec![], VerifyResultsSection::default());
         let problem = report.problem().unwrap();
         assert!(
             !report.equal && problem.contains("n:2") && problem.contains("no answer"),

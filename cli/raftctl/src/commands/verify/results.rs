@@ -6,11 +6,11 @@ use serde::Serialize;
 
 /// The comparison of results, as a part of the report.
 #[derive(Clone, Debug, Default, Serialize)]
-#[serde(into = "ResultsView")]
-pub(super) struct Results(pub(super) ResultComparison);
+#[serde(into = "ResultComparisonView")]
+pub(super) struct VerifyResultsSection(pub(super) ResultComparison);
 
 #[derive(Serialize)]
-struct ResultsView {
+struct ResultComparisonView {
     /// Number of operations whose results are known from several replicators.
     compared: u64,
     /// Index of the last of them; 0 if there is none.
@@ -30,17 +30,17 @@ struct ResultDifferenceView {
     majority: bool,
     /// The nodes in the minority; empty without a majority.
     minority: Vec<u32>,
-    sides: Vec<ResultSide>,
+    sides: Vec<ResultSideView>,
 }
 
 /// A group of nodes with the same result.
 #[derive(Serialize)]
-struct ResultSide {
+struct ResultSideView {
     nodes: Vec<u32>,
 }
 
-impl From<Results> for ResultsView {
-    fn from(Results(comparison): Results) -> Self {
+impl From<VerifyResultsSection> for ResultComparisonView {
+    fn from(VerifyResultsSection(comparison): VerifyResultsSection) -> Self {
         Self {
             compared: comparison.compared,
             compared_up_to: comparison.compared_up_to,
@@ -60,13 +60,13 @@ impl From<ResultDifference> for ResultDifferenceView {
             sides: difference
                 .sides
                 .into_iter()
-                .map(|nodes| ResultSide { nodes })
+                .map(|nodes| ResultSideView { nodes })
                 .collect(),
         }
     }
 }
 
-impl Results {
+impl VerifyResultsSection {
     /// Lines for people; none if no results could be compared, as with other executors.
     pub(super) fn lines(&self, replicators: usize) -> Vec<String> {
         let Self(comparison) = self;
@@ -118,8 +118,8 @@ impl Results {
 mod tests {
     use super::*;
 
-    fn results(sides: &[&[u32]], has_majority: bool, may_differ: bool) -> Results {
-        Results(ResultComparison {
+    fn results(sides: &[&[u32]], has_majority: bool, may_differ: bool) -> VerifyResultsSection {
+        VerifyResultsSection(ResultComparison {
             compared: 5,
             compared_up_to: 9,
             nodes: vec![1, 2, 3],
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn lines_tell_equal_different_and_allowed_results_apart() {
-        assert_eq!(Results::default().lines(3), [] as [String; 0]);
+        assert_eq!(VerifyResultsSection::default().lines(3), [] as [String; 0]);
         let mut equal = results(&[], false, false);
         equal.0.differences.clear();
         assert_eq!(

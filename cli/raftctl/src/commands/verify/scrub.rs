@@ -6,11 +6,11 @@ use raftlog_health::{history, words};
 use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus, ScrubStatus};
 use serde::Serialize;
 
-use super::{Lookup, RESULTS_INTERVAL, Statuses, join_all};
+use super::{RESULTS_INTERVAL, ReplicatorLookup, StatusResponses, join_all};
 
 /// The known state of a member's chunks.
 #[derive(Debug, Serialize)]
-pub(super) struct ChunksView {
+pub(super) struct ChunkScrubView {
     node: u32,
     /// A scrub has begun and finished during this command.
     scrubbed: bool,
@@ -23,7 +23,7 @@ pub(super) struct ChunksView {
     damaged: Option<String>,
 }
 
-impl ChunksView {
+impl ChunkScrubView {
     fn new(node: u32, status: ScrubStatus, awaited: Option<u64>) -> Self {
         Self {
             node,
@@ -36,7 +36,7 @@ impl ChunksView {
         }
     }
 
-    /// The node's word about a replicator that does not answer, or that does not scrub on request.
+    /// The node's report on a replicator that does not respond, or that does not scrub on request.
     fn of_node(status: &NodeStatus) -> Option<Self> {
         let kept = status.history?.kept?;
         let scrub = ScrubStatus {
@@ -86,7 +86,7 @@ impl ChunksView {
 }
 
 /// One line for the members with intact chunks, and one for each other member.
-pub(super) fn lines(views: &[ChunksView]) -> Vec<String> {
+pub(super) fn lines(views: &[ChunkScrubView]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut intact = Vec::new();
     for view in views {
@@ -101,14 +101,14 @@ pub(super) fn lines(views: &[ChunksView]) -> Vec<String> {
     lines
 }
 
-impl Lookup<'_> {
+impl ReplicatorLookup<'_> {
     /// Describes the chunks of each member that has any. With `wait`, it asks for scrubs, and waits at most so long for them.
     pub(super) async fn chunks(
         &self,
-        logs: &Statuses<GetLogStatusResponse>,
-        nodes: &Statuses<NodeStatus>,
+        logs: &StatusResponses<GetLogStatusResponse>,
+        nodes: &StatusResponses<NodeStatus>,
         wait: Option<Duration>,
-    ) -> Vec<ChunksView> {
+    ) -> Vec<ChunkScrubView> {
         let scrubbing = self
             .replicators
             .iter()
@@ -119,11 +119,11 @@ impl Lookup<'_> {
                 let mut known = status.scrub?;
                 let endpoint = endpoint.clone();
                 let log = self.log.clone();
-                let bar = self.bar.clone();
+                let exclusion = self.bar.clone();
                 let timeout = self.timeout;
                 Some(tokio::spawn(async move {
                     let Some(wait) = wait else {
-                        return Ok(ChunksView::new(node, known, None));
+                        return Ok(ChunkScrubView::new(node, known, None));
                     };
                     let began = Instant::now();
                     let requested = log.request_scrub_of(&endpoint, timeout).await?.scrub;
@@ -131,14 +131,14 @@ impl Lookup<'_> {
                     let awaited = requested.filter(|it| it.finished < it.wanted).map(|it| it.wanted);
                     while awaited.is_some_and(|awaited| known.finished < awaited) && began.elapsed() < wait {
                         tokio::time::sleep(RESULTS_INTERVAL).await;
-                        let answer = log.status_of(&endpoint, timeout).await.ok();
-                        known = answer.and_then(|status| status.scrub).unwrap_or(known);
-                        bar.set_message(format!(
+                        let response = log.status_of(&endpoint, timeout).await.ok();
+                        known = response.and_then(|status| status.scrub).unwrap_or(known);
+                        exclusion.set_message(format!(
                             "node {node} has {} left to scrub",
                             words::bytes(known.remaining_bytes)
                         ));
                     }
-                    Ok(ChunksView::new(node, known, awaited))
+                    Ok(ChunkScrubView::new(node, known, awaited))
                 }))
             });
         let mut views: Vec<_> = join_all(scrubbing.collect())
@@ -146,8 +146,8 @@ impl Lookup<'_> {
             .into_values()
             .flatten()
             .collect();
-        views.extend(nodes.values().flatten().filter_map(ChunksView::of_node));
-        // The sort is stable, so the word of a replicator counts before that of its node.
+        views.extend(nodes.values().flatten().filter_map(ChunkScrubView::of_node));
+        // The sort is stable, so the report of a replicator takes precedence over that of its node.
         views.sort_by_key(|view| view.node);
         views.dedup_by_key(|view| view.node);
         views
@@ -171,9 +171,9 @@ mod tests {
             ..status
         };
         let views = [
-            ChunksView::new(1, status, Some(2)),
-            ChunksView::new(2, status, Some(3)),
-            ChunksView::new(3, damaged, Some(2)),
+            ChunkScrubView::new(1, status, Some(2)),
+            ChunkScrubView::new(2, status, Some(3)),
+            ChunkScrubView::new(3, damaged, Some(2)),
         ];
         let expected = [
             "not all chunks of node 2 were checked now; the last scrub has finished at 1970-01-01T00:00:01Z",

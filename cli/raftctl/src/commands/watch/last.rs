@@ -6,14 +6,14 @@ use raftlog_client::{Endpoint, OperationLog, Watch};
 use tokio::task::JoinSet;
 
 use super::WatchArgs;
-use crate::{failure::Failure, listening};
+use crate::{failure::CliError, listening};
 
 /// Time limit for the status of each replicator.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first operation of a read, if any, and the index through which it has searched. A read has no resume tokens, so a watch gets
 /// the operations again.
-pub(super) async fn first_match(mut read: Watch) -> Result<(Option<u64>, u64), Failure> {
+pub(super) async fn first_match(mut read: Watch) -> Result<(Option<u64>, u64), CliError> {
     let mut first = None;
     while let Some(batch) = read.next().await? {
         first = first.or(batch.operations.first().map(|operation| operation.index));
@@ -27,13 +27,13 @@ pub(super) async fn committed_index(
     log: &OperationLog,
     replicators: &[Endpoint],
     arguments: &WatchArgs,
-) -> Result<u64, Failure> {
+) -> Result<u64, CliError> {
     listening::wait_for_names(replicators, arguments.timeout).await;
     let mut requests = JoinSet::new();
     for replicator in replicators {
         let log = log.clone();
         let replicator = replicator.clone();
-        let timeout = ANSWER_TIMEOUT.min(arguments.timeout);
+        let timeout = RESPONSE_TIMEOUT.min(arguments.timeout);
         requests.spawn(async move { log.status_of(&replicator, timeout).await });
     }
     let statuses = requests.join_all().await;

@@ -14,11 +14,11 @@ use raftlog_proto::FILTERS_MAX;
 use serde::Serialize;
 
 use crate::{
-    common::Common,
-    failure::Failure,
+    common::CommandContext,
+    failure::CliError,
     flags::{self, duration, subject},
-    logged_operation::{self, Columns},
-    output::{Format, Output, Records},
+    logged_operation::{self, OperationColumns},
+    output::{BufferedStdout, OutputFormat, RecordPrinter},
     replicators, wildcards,
 };
 use resume_file::ResumeFile;
@@ -82,16 +82,16 @@ impl WatchArgs {
         self.prefixes.iter().fold(selection, Selection::prefix)
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), CliError> {
         if let (Some(from), Some(to)) = (self.from, self.to)
             && from > to
         {
-            return Err(Failure::usage(format!(
+            return Err(CliError::usage(format!(
                 "--from {from} is after --to {to}, so the range is empty: give the lower index to --from"
             )));
         }
         if self.subjects.len() + self.prefixes.len() > FILTERS_MAX {
-            return Err(Failure::usage(format!(
+            return Err(CliError::usage(format!(
                 "at most {FILTERS_MAX} of --subject and --prefix are allowed together: give a shorter --prefix that covers several"
             )));
         }
@@ -100,7 +100,7 @@ impl WatchArgs {
 }
 
 /// Prints committed operations, up to the present or continuously.
-pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Failure> {
+pub(crate) async fn run(common: &CommandContext, arguments: &WatchArgs) -> Result<(), CliError> {
     arguments.check()?;
     let options = Options {
         timeout: arguments.timeout,
@@ -108,7 +108,7 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
     };
     let replicators = replicators::find_any(common, arguments.timeout).await?;
     let log = common.log_of(replicators.clone(), options)?;
-    let mut printer = Printer::new(common.output, arguments);
+    let mut printer = WatchPrinter::new(common.output, arguments);
     let stored = printer.file.as_ref().map_or(Ok(None), ResumeFile::token)?;
     let origin = printer
         .file
@@ -116,7 +116,7 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
         .filter(|_| stored.is_some())
         .map(ResumeFile::origin);
     let start = match (arguments.resume.clone().or(stored), arguments.last) {
-        (Some(token), _) => Start::After(token),
+        (Some(token), _) => WatchStartPosition::After(token),
         (None, Some(count)) if arguments.has_filter() => {
             let selection = arguments.selection().to_index(arguments.to.unwrap_or(0));
             let (first, searched) = last::first_match(log.read_selected(selection.last(count))).await?;
@@ -126,14 +126,14 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
             if first.is_none() && printer.is_done(searched) {
                 return printer.finish(searched.min(arguments.to.unwrap_or(u64::MAX)));
             }
-            Start::Exactly(first.unwrap_or(searched.saturating_add(1)))
+            WatchStartPosition::Exactly(first.unwrap_or(searched.saturating_add(1)))
         }
         (None, Some(count)) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
             let first = last.saturating_sub(count) + 1;
             let to = printer.to;
             if first > to {
-                return Err(Failure::failed(format!(
+                return Err(CliError::failed(format!(
                     "--last {count} starts at index {first}, after --to {to}: give --from instead of --last, or a higher --to"
                 )));
             }
@@ -144,10 +144,12 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
                 // The log is empty.
                 return printer.finish(0);
             }
-            Start::Held(first)
+            WatchStartPosition::AtOrAfter(first)
         }
-        (None, None) if arguments.has_filter() => Start::Exactly(arguments.from.unwrap_or(1)),
-        (None, None) => arguments.from.map_or(Start::Held(1), Start::Exactly),
+        (None, None) if arguments.has_filter() => WatchStartPosition::Exactly(arguments.from.unwrap_or(1)),
+        (None, None) => arguments
+            .from
+            .map_or(WatchStartPosition::AtOrAfter(1), WatchStartPosition::Exactly),
     };
     let (watch, first) = begin(&log, arguments, start)
         .await
@@ -160,11 +162,11 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
 }
 
 /// Prints operations within the limits of the command.
-struct Printer<'a> {
+struct WatchPrinter<'a> {
     arguments: &'a WatchArgs,
-    format: Format,
-    output: Output,
-    records: Records,
+    format: OutputFormat,
+    output: BufferedStdout,
+    records: RecordPrinter,
     file: Option<ResumeFile>,
     /// The highest index to print.
     to: u64,
@@ -175,17 +177,17 @@ struct Printer<'a> {
 }
 
 #[derive(Serialize)]
-struct Searched {
+struct SearchedThroughView {
     searched_through: u64,
 }
 
-impl<'a> Printer<'a> {
-    fn new(format: Format, arguments: &'a WatchArgs) -> Self {
+impl<'a> WatchPrinter<'a> {
+    fn new(format: OutputFormat, arguments: &'a WatchArgs) -> Self {
         Self {
             arguments,
             format,
-            output: Output::stdout(),
-            records: Records::new(format),
+            output: BufferedStdout::stdout(),
+            records: RecordPrinter::new(format),
             file: arguments.resume_file.as_deref().map(ResumeFile::new),
             to: arguments.to.unwrap_or(u64::MAX),
             remaining: arguments.limit.unwrap_or(u64::MAX),
@@ -204,7 +206,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints a first batch and the rest of its watch. Returns the index through which the log was read.
-    async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, Failure> {
+    async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, CliError> {
         let searched = |watch: &Watch| watch.searched_through().unwrap_or(0);
         while let Some(batch) = next {
             self.deliver(&batch)?;
@@ -230,23 +232,23 @@ impl<'a> Printer<'a> {
 
     /// A pipe or a terminal may take long for a batch, and this process may be killed meanwhile. So there the position moves with each
     /// operation. It moves back if the reader goes away, because the pipe loses what it holds.
-    fn deliver(&mut self, batch: &Batch) -> Result<(), Failure> {
+    fn deliver(&mut self, batch: &Batch) -> Result<(), CliError> {
         let before = match &self.file {
-            Some(file) if batch.operations.len() > 1 && Output::file()?.is_none() => file.token()?,
-            _ => return self.print_batch(batch, Advance::AfterBatch),
+            Some(file) if batch.operations.len() > 1 && BufferedStdout::file()?.is_none() => file.token()?,
+            _ => return self.print_batch(batch, ResumeSavePolicy::AfterBatch),
         };
-        let printed = self.print_batch(batch, Advance::AfterEachOperation);
+        let printed = self.print_batch(batch, ResumeSavePolicy::AfterEachOperation);
         if let (Err(_), Some(file)) = (&printed, &mut self.file) {
             file.advance(&before.unwrap_or_default())?;
         }
         printed
     }
 
-    fn print_batch(&mut self, batch: &Batch, advance: Advance) -> Result<(), Failure> {
+    fn print_batch(&mut self, batch: &Batch, advance: ResumeSavePolicy) -> Result<(), CliError> {
         let columns = if self.arguments.has_filter() {
-            Columns::WithSubjects
+            OperationColumns::WithSubjects
         } else {
-            Columns::Usual
+            OperationColumns::Usual
         };
         let last = batch.operations.last().map(|last| last.index);
         for operation in &batch.operations {
@@ -269,7 +271,7 @@ impl<'a> Printer<'a> {
                 &mut self.output,
                 &mut self.records,
             )?;
-            if advance == Advance::AfterEachOperation
+            if advance == ResumeSavePolicy::AfterEachOperation
                 && let Some(file) = &mut self.file
                 && let Some(token) = token
             {
@@ -280,19 +282,19 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
-    fn finish(mut self, searched_through: u64) -> Result<(), Failure> {
+    fn finish(mut self, searched_through: u64) -> Result<(), CliError> {
         self.hint();
         if !self.arguments.searched_through {
             return self.output.flush();
         }
-        if self.format == Format::Table {
+        if self.format == OutputFormat::Table {
             self.output
                 .line(&format!("searched through index {searched_through}"))?;
         } else {
             let raw = searched_through.to_string();
             self.records.record(
                 &mut self.output,
-                &Searched { searched_through },
+                &SearchedThroughView { searched_through },
                 &[],
                 raw.as_bytes(),
             )?;
@@ -303,38 +305,39 @@ impl<'a> Printer<'a> {
 
 /// The moments at which the position in the resume file moves on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Advance {
+enum ResumeSavePolicy {
     AfterBatch,
     AfterEachOperation,
 }
 
 /// The position in the log where a watch starts.
-enum Start {
+enum WatchStartPosition {
     /// After the operations that were read with this token.
     After(String),
     /// At this index. It is an error if the operation is no longer held.
     Exactly(u64),
     /// At this index, or at the first later operation that is still held.
-    Held(u64),
+    AtOrAfter(u64),
 }
 
-/// A watch of whatever is kept waits for silent replicators only for this part of its timeout, so that it stays usable during an outage.
+/// A watch that starts at the first retained operation waits for unresponsive replicators only for this part of its timeout, so that it
+/// stays usable during an outage.
 const HOLDER_WAIT_DIVISOR: u32 = 3;
 
 /// Starts a watch and waits for its first batch.
 async fn begin(
     log: &OperationLog,
     arguments: &WatchArgs,
-    start: Start,
-) -> Result<(Watch, Option<Batch>), Failure> {
-    let is_exact = matches!(start, Start::Exactly(_));
+    start: WatchStartPosition,
+) -> Result<(Watch, Option<Batch>), CliError> {
+    let is_exact = matches!(start, WatchStartPosition::Exactly(_));
     let mut from = match start {
-        Start::After(token) => {
+        WatchStartPosition::After(token) => {
             let mut watch = log.watch_selected(arguments.selection().resume(token), !arguments.follow);
             let first = watch.next_or_progress().await?;
             return Ok((watch, first));
         }
-        Start::Exactly(from) | Start::Held(from) => from,
+        WatchStartPosition::Exactly(from) | WatchStartPosition::AtOrAfter(from) => from,
     };
     let to = arguments.to.unwrap_or(u64::MAX);
     let holder_wait = if is_exact {

@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use crate::failure::Failure;
+use crate::failure::CliError;
 
 /// Longer than any token.
 const BYTES_MAX: u64 = 4096;
@@ -31,7 +31,7 @@ impl ResumeFile {
     }
 
     /// Reads the token; `None` if the file is absent or empty.
-    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+    pub(super) fn token(&self) -> Result<Option<String>, CliError> {
         let mut text = String::new();
         let read = File::open(&self.path).and_then(|file| file.take(BYTES_MAX).read_to_string(&mut text));
         match read {
@@ -53,16 +53,16 @@ impl ResumeFile {
     }
 
     /// Replaces the token atomically.
-    pub(super) fn store(&mut self, token: Option<&str>) -> Result<(), Failure> {
+    pub(super) fn store(&mut self, token: Option<&str>) -> Result<(), CliError> {
         let token = token.ok_or_else(|| {
-            Failure::failed("the replicator has an earlier version without resume tokens: upgrade it, or omit --resume-file")
+            CliError::failed("the replicator has an earlier version without resume tokens: upgrade it, or omit --resume-file")
         })?;
         self.replace(token).map_err(|error| self.failure("write", &error))
     }
 
     /// Like [`ResumeFile::store`], and cheap enough for each operation. The token survives the end of the process. After a power failure,
     /// the file may have an earlier token.
-    pub(super) fn advance(&mut self, token: &str) -> Result<(), Failure> {
+    pub(super) fn advance(&mut self, token: &str) -> Result<(), CliError> {
         let written = match &self.written {
             Some((file, length)) if *length == token.len() => file.write_all_at(token.as_bytes(), 0),
             _ => self.replace(token),
@@ -79,9 +79,9 @@ impl ResumeFile {
         Ok(())
     }
 
-    fn failure(&self, verb: &str, error: &io::Error) -> Failure {
+    fn failure(&self, verb: &str, error: &io::Error) -> CliError {
         let path = self.path.display();
-        Failure::failed(format!(
+        CliError::failed(format!(
             "cannot {verb} {path}: {error}; give a writable file with --resume-file"
         ))
     }
@@ -125,7 +125,7 @@ mod tests {
     fn error_names_the_file_that_cannot_be_read_or_written() {
         let directory = tempfile::tempdir().unwrap();
         let mut missing_directory = ResumeFile::new(&directory.path().join("no/cursor"));
-        let names_the_file = |failure: Failure| matches!(failure, Failure::Exit { code: 1, message } if message.contains("no/cursor"));
+        let names_the_file = |failure: CliError| matches!(failure, CliError::Exit { code: 1, message } if message.contains("no/cursor"));
         assert!(missing_directory.store(Some("1.abc")).is_err_and(names_the_file));
         assert!(ResumeFile::new(directory.path()).token().is_err());
         assert!(missing_directory.store(None).is_err());

@@ -2,21 +2,25 @@
 
 use anyhow::Result;
 
-use super::{InputNotes, SourceEvent};
+use super::{ImportInputNotes, ImportSourceEvent};
 use crate::{
     json_fields::{JsonFields, on_one_line},
     text,
 };
 
-pub(super) fn read(mut fields: JsonFields<'_>, json: &[u8], notes: &mut InputNotes) -> Result<SourceEvent> {
+pub(super) fn read(
+    mut fields: JsonFields<'_>,
+    json: &[u8],
+    notes: &mut ImportInputNotes,
+) -> Result<ImportSourceEvent> {
     for name in ["specversion", "id", "source", "type"] {
         fields.take_required(name)?;
     }
     let operation = raftlog_http_api::cloud_event_operation(on_one_line(str::from_utf8(json)?).into())
         .map_err(|why| anyhow::Error::msg(text::printable(why.as_bytes())))?;
-    let mut event = SourceEvent {
+    let mut event = ImportSourceEvent {
         has_id: true,
-        ..SourceEvent::default()
+        ..ImportSourceEvent::default()
     };
     event.take_time(&mut fields, "time")?;
     event.printed.subject = operation.subject;

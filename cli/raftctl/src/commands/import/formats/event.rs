@@ -7,16 +7,16 @@ use raftlog_http_api::GivenTime;
 use super::order::StreamPosition;
 use crate::{
     json_fields::{JsonFields, on_one_line, quoted},
-    json_line::Printed,
+    json_line::PrintedOperation,
 };
 
 /// Metadata must not take the place of these headers.
 const OWN_HEADERS: [&str; 5] = ["id", "type", "erased", "import-id", "original-time"];
 
 #[derive(Debug, Default)]
-pub(crate) struct SourceEvent {
-    pub(crate) printed: Printed,
-    /// The other store has written it for itself.
+pub(crate) struct ImportSourceEvent {
+    pub(crate) printed: PrintedOperation,
+    /// It is a system event of the other store.
     pub(crate) is_internal: bool,
     /// Its headers tell it from all other events, whatever its time is.
     pub(crate) has_id: bool,
@@ -25,8 +25,8 @@ pub(crate) struct SourceEvent {
     pub(super) is_linked: bool,
 }
 
-impl From<Printed> for SourceEvent {
-    fn from(printed: Printed) -> Self {
+impl From<PrintedOperation> for ImportSourceEvent {
+    fn from(printed: PrintedOperation) -> Self {
         Self {
             printed,
             ..Self::default()
@@ -34,7 +34,7 @@ impl From<Printed> for SourceEvent {
     }
 }
 
-impl SourceEvent {
+impl ImportSourceEvent {
     pub(super) fn take_subject(&mut self, fields: &mut JsonFields<'_>, field: &str) -> Result<()> {
         self.printed.subject = fields.take_required(field)?;
         check_subject(&self.printed.subject).with_context(|| quoted(field))

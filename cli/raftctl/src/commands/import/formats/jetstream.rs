@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::{InputNotes, SourceEvent, event::header_name, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, event::header_name, order::StreamPosition};
 use crate::json_fields::JsonFields;
 
 type MessageHeaders = BTreeMap<String, Vec<String>>;
@@ -36,12 +36,12 @@ pub(super) fn is_ambiguous(fields: &JsonFields<'_>) -> bool {
     !is_recognized(fields) && has_one_case && !text.ends_with('=') && is_binary
 }
 
-pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result<SourceEvent> {
+pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
     if let Some(inner) = fields.object("message") {
         fields.discard(&["message"]);
         notes.ignore(std::mem::replace(&mut fields, inner));
     }
-    let mut event = SourceEvent::default();
+    let mut event = ImportSourceEvent::default();
     let [subject, time, data, sequence] = if fields.has("Subject") {
         ["Subject", "Time", "Data", "Sequence"]
     } else {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{InputNotes, SourceEvent, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
 use crate::json_fields::JsonFields;
 
 /// The fields in which an entry of a feed, or a client's resolved event, has the event.
@@ -24,7 +24,10 @@ fn wrapped<'a>(fields: &JsonFields<'a>) -> Option<(&'static str, JsonFields<'a>)
         .find_map(|name| Some((name, fields.object(name).filter(is_event)?)))
 }
 
-pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result<Vec<SourceEvent>> {
+pub(super) fn read(
+    mut fields: JsonFields<'_>,
+    notes: &mut ImportInputNotes,
+) -> Result<Vec<ImportSourceEvent>> {
     let Some(entries) = fields.take::<Vec<JsonFields<'_>>>("entries", "an array of objects")? else {
         return Ok(vec![read_entry(fields, notes)?]);
     };
@@ -36,8 +39,8 @@ pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result
         .collect()
 }
 
-fn read_entry(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result<SourceEvent> {
-    let mut event = SourceEvent::default();
+fn read_entry(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
+    let mut event = ImportSourceEvent::default();
     let json_of = |name: &str| fields.get(name).map(serde_json::value::RawValue::get);
     event.is_linked = fields.has("link")
         || json_of("summary") == Some(r#""$>""#)
@@ -76,7 +79,7 @@ fn read_entry(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result<Sour
     Ok(event)
 }
 
-fn take_data(event: &mut SourceEvent, fields: &mut JsonFields<'_>) -> Result<()> {
+fn take_data(event: &mut ImportSourceEvent, fields: &mut JsonFields<'_>) -> Result<()> {
     let is_json: Option<bool> = fields.take("isJson", "true or false")?;
     let implied_type = (is_json == Some(true)).then(|| "application/json".to_owned());
     if let Some(content_type) = fields.take_text("content_type")?.or(implied_type) {

@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 
-use super::{InputNotes, SourceEvent, order::StreamPosition};
+use super::{ImportInputNotes, ImportSourceEvent, order::StreamPosition};
 use crate::json_fields::JsonFields;
 
-pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut InputNotes) -> Result<SourceEvent> {
-    let mut event = SourceEvent::default();
+pub(super) fn read(mut fields: JsonFields<'_>, notes: &mut ImportInputNotes) -> Result<ImportSourceEvent> {
+    let mut event = ImportSourceEvent::default();
     event.take_subject(&mut fields, "stream_name")?;
     event.add_header("type", "type", fields.take_required("type")?)?;
     event.add_header("data", "content-type", "application/json".to_owned())?;

@@ -17,18 +17,18 @@ use serde::Serialize;
 
 use crate::{
     json_fields::JsonFields,
-    json_line::{self, LineContent},
+    json_line::{self, JsonLineContent},
 };
-pub(super) use event::SourceEvent;
-pub(super) use order::OutOfOrder;
-use order::StreamOrder;
+pub(super) use event::ImportSourceEvent;
+use order::StreamOrderCheck;
+pub(super) use order::StreamOrderError;
 
 /// An operation cannot be empty. `POST /v1/cloudevents` stores the same text.
 const NO_DATA: &str = "null";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum InputFormat {
+pub(super) enum ImportFormat {
     Raftlog,
     #[value(aliases = ["kurrent", "eventstoredb"])]
     Kurrentdb,
@@ -39,7 +39,7 @@ pub(super) enum InputFormat {
     Cloudevents,
 }
 
-impl InputFormat {
+impl ImportFormat {
     pub(super) fn description(self) -> &'static str {
         match self {
             Self::Raftlog => "operations (--format raftlog)",
@@ -53,8 +53,8 @@ impl InputFormat {
 
 /// Notes for the user about the way in which records were read.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct InputNotes {
-    pub(super) formats: BTreeSet<InputFormat>,
+pub(super) struct ImportInputNotes {
+    pub(super) formats: BTreeSet<ImportFormat>,
     pub(super) ignored_fields: BTreeSet<String>,
     /// The number of events of other stores that have no subject.
     pub(super) without_subject: u64,
@@ -62,28 +62,32 @@ pub(super) struct InputNotes {
     pub(super) without_data: u64,
 }
 
-impl InputNotes {
+impl ImportInputNotes {
     fn ignore(&mut self, rest: JsonFields<'_>) {
         self.ignored_fields.extend(rest.into_rest().map(|(name, _)| name));
     }
 }
 
-pub(super) struct RecordDecoder {
-    chosen: Option<InputFormat>,
-    previous: Option<InputFormat>,
-    order: StreamOrder,
+pub(super) struct ImportRecordDecoder {
+    chosen: Option<ImportFormat>,
+    previous: Option<ImportFormat>,
+    order: StreamOrderCheck,
 }
 
-impl RecordDecoder {
-    pub(super) fn new(chosen: Option<InputFormat>) -> Self {
+impl ImportRecordDecoder {
+    pub(super) fn new(chosen: Option<ImportFormat>) -> Self {
         Self {
             chosen,
             previous: None,
-            order: StreamOrder::default(),
+            order: StreamOrderCheck::default(),
         }
     }
 
-    pub(super) fn decode(&mut self, record: &[u8], notes: &mut InputNotes) -> Result<Vec<SourceEvent>> {
+    pub(super) fn decode(
+        &mut self,
+        record: &[u8],
+        notes: &mut ImportInputNotes,
+    ) -> Result<Vec<ImportSourceEvent>> {
         let Some(json) = json_line::json_of(record) else {
             return Ok(Vec::new());
         };
@@ -91,21 +95,25 @@ impl RecordDecoder {
         let format = self.chosen.unwrap_or_else(|| self.recognize(&fields));
         let is_first_guess = self.chosen.is_none() && self.previous.is_none();
         ensure!(
-            !(is_first_guess && format == InputFormat::Jetstream && jetstream::is_ambiguous(&fields)),
+            !(is_first_guess && format == ImportFormat::Jetstream && jetstream::is_ambiguous(&fields)),
             "`data` may be text, or base64 from JetStream: give --format raftlog or --format jetstream"
         );
         self.previous = Some(format);
         notes.formats.insert(format);
         let events = match format {
-            InputFormat::Raftlog => {
-                let content = LineContent::for_import(fields)?;
+            ImportFormat::Raftlog => {
+                let content = JsonLineContent::for_import(fields)?;
                 notes.ignored_fields.extend(content.ignored_fields);
-                return Ok(content.operations.into_iter().map(SourceEvent::from).collect());
+                return Ok(content
+                    .operations
+                    .into_iter()
+                    .map(ImportSourceEvent::from)
+                    .collect());
             }
-            InputFormat::Kurrentdb => kurrentdb::read(fields, notes),
-            InputFormat::MessageDb => message_db::read(fields, notes).map(|event| vec![event]),
-            InputFormat::Jetstream => jetstream::read(fields, notes).map(|event| vec![event]),
-            InputFormat::Cloudevents => cloud_events::read(fields, json, notes).map(|event| vec![event]),
+            ImportFormat::Kurrentdb => kurrentdb::read(fields, notes),
+            ImportFormat::MessageDb => message_db::read(fields, notes).map(|event| vec![event]),
+            ImportFormat::Jetstream => jetstream::read(fields, notes).map(|event| vec![event]),
+            ImportFormat::Cloudevents => cloud_events::read(fields, json, notes).map(|event| vec![event]),
         };
         let mut events = events.with_context(|| format!("read as {}", format.description()))?;
         for event in events
@@ -123,22 +131,22 @@ impl RecordDecoder {
     }
 
     /// A record without clear signs has the format of the previous one, so that a missing field is an error.
-    fn recognize(&self, fields: &JsonFields<'_>) -> InputFormat {
+    fn recognize(&self, fields: &JsonFields<'_>) -> ImportFormat {
         let has_subject = fields.has("subject");
         if fields.object("headers").is_some() {
-            InputFormat::Raftlog
+            ImportFormat::Raftlog
         } else if fields.has("specversion") {
-            InputFormat::Cloudevents
+            ImportFormat::Cloudevents
         } else if !has_subject && kurrentdb::is_recognized(fields) {
-            InputFormat::Kurrentdb
+            ImportFormat::Kurrentdb
         } else if !has_subject && fields.has("stream_name") {
-            InputFormat::MessageDb
+            ImportFormat::MessageDb
         } else if jetstream::is_recognized(fields)
-            || (self.previous != Some(InputFormat::Raftlog) && jetstream::is_likely(fields))
+            || (self.previous != Some(ImportFormat::Raftlog) && jetstream::is_likely(fields))
         {
-            InputFormat::Jetstream
+            ImportFormat::Jetstream
         } else {
-            self.previous.unwrap_or(InputFormat::Raftlog)
+            self.previous.unwrap_or(ImportFormat::Raftlog)
         }
     }
 }

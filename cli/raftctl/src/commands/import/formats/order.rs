@@ -4,7 +4,7 @@ use std::{collections::HashMap, hash::BuildHasher as _};
 
 use anyhow::{Result, bail, ensure};
 
-use super::SourceEvent;
+use super::ImportSourceEvent;
 use crate::{json_fields::JsonFields, text};
 
 /// This many streams take about 530 MiB.
@@ -26,7 +26,7 @@ impl StreamPosition {
 
 #[derive(Debug, thiserror::Error)]
 #[error("`{field}` {number} of {stream} follows {previous}: export each event once, and the oldest first")]
-pub(crate) struct OutOfOrder {
+pub(crate) struct StreamOrderError {
     field: &'static str,
     number: u64,
     stream: String,
@@ -34,7 +34,7 @@ pub(crate) struct OutOfOrder {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct LastEvent {
+struct LastStreamEvent {
     number: u64,
     content_hash: u64,
     /// It was not read through a link.
@@ -43,18 +43,18 @@ struct LastEvent {
 
 /// The last event for the hash of each stream's name.
 #[derive(Default)]
-pub(super) struct StreamOrder(HashMap<u64, LastEvent>);
+pub(super) struct StreamOrderCheck(HashMap<u64, LastStreamEvent>);
 
-impl StreamOrder {
+impl StreamOrderCheck {
     /// Marks a link to an earlier event of the input as internal.
-    pub(super) fn check(&mut self, event: &mut SourceEvent) -> Result<()> {
+    pub(super) fn check(&mut self, event: &mut ImportSourceEvent) -> Result<()> {
         let Some(StreamPosition { field, number }) = event.position else {
             return Ok(());
         };
         let printed = &event.printed;
         let stream = self.0.hasher().hash_one(&printed.subject);
         let content_hash = self.0.hasher().hash_one((&printed.headers, &printed.data));
-        let this = LastEvent {
+        let this = LastStreamEvent {
             number,
             content_hash,
             is_direct: !event.is_linked,
@@ -63,7 +63,7 @@ impl StreamOrder {
             Some(last) if event.is_linked && number <= last.number && last.is_direct => {
                 event.is_internal = true;
             }
-            Some(last) if number < last.number || *last == this => bail!(OutOfOrder {
+            Some(last) if number < last.number || *last == this => bail!(StreamOrderError {
                 field,
                 number,
                 stream: text::quote(printed.subject.as_bytes()),

@@ -1,13 +1,13 @@
 use super::*;
 
 /// Each event of the lines as `SUBJECT HEADERS TIME DATA`.
-fn read(format: Option<InputFormat>, records: &[&str]) -> Result<(Vec<String>, InputNotes)> {
-    let mut decoder = RecordDecoder::new(format);
-    let mut notes = InputNotes::default();
+fn read(format: Option<ImportFormat>, records: &[&str]) -> Result<(Vec<String>, ImportInputNotes)> {
+    let mut decoder = ImportRecordDecoder::new(format);
+    let mut notes = ImportInputNotes::default();
     let mut lines = Vec::new();
     for record in records {
         let events = decoder.decode(record.as_bytes(), &mut notes)?;
-        for SourceEvent { printed, .. } in events.into_iter().filter(|event| !event.is_internal) {
+        for ImportSourceEvent { printed, .. } in events.into_iter().filter(|event| !event.is_internal) {
             let headers: String = printed
                 .headers
                 .iter()
@@ -25,57 +25,57 @@ fn read(format: Option<InputFormat>, records: &[&str]) -> Result<(Vec<String>, I
 fn formats_are_recognized_and_keep_subject_type_time_and_data() {
     for (format, record, expected, ignored) in [
         (
-            InputFormat::Kurrentdb,
+            ImportFormat::Kurrentdb,
             r#"{"eventId":"e","eventType":"T","eventNumber":0,"streamId":"s","isJson":true,"data":"{}","id":"http://k",
                 "metaData":"{\"$correlationId\":\"c\",\"type\":[1]}","updated":"2026-01-31T12:00:00.1234567Z"}"#,
             "s content-type=application/json;correlation-id=c;id=e;metadata-type=[1];type=T; 2026-01-31T12:00:00.1234567Z {}",
             "eventNumber id",
         ),
         (
-            InputFormat::Kurrentdb,
+            ImportFormat::Kurrentdb,
             r#"{"title":"0@s","content":{"eventStreamId":"s","eventType":"T","data":{"a":1},"metadata":"m"}}"#,
             r#"s metadata=m;type=T; - {"a":1}"#,
             "title",
         ),
         (
-            InputFormat::Kurrentdb,
+            ImportFormat::Kurrentdb,
             r#"{"event":{"streamId":"s","id":"e","revision":"0","type":"T","data_base64":"/w==","created":"2026-01-31T12:00:00Z"}}"#,
             r"s id=e;type=T; 2026-01-31T12:00:00Z \xFF",
             "revision",
         ),
         (
-            InputFormat::MessageDb,
+            ImportFormat::MessageDb,
             r#"{"id":"e","stream_name":"s","type":"T","position":0,"data":{"b": 1.10, "a": 123456789012345678901},
                 "metadata":{"replyStreamName":"a\nb"},"time":"2026-01-31 12:00:00"}"#,
             r#"s content-type=application/json;id=e;reply-stream-name="a\nb";type=T; 2026-01-31T12:00:00Z {"b": 1.10, "a": 123456789012345678901}"#,
             "position",
         ),
         (
-            InputFormat::Jetstream,
+            ImportFormat::Jetstream,
             r#"{"message":{"subject":"s","seq":1,"hdrs":"TkFUUy8xLjANCkFfYjogMQ0KQV9iOiAyOjMNCg0K"}}"#,
             "s a-b=1, 2:3; - null",
             "seq",
         ),
         (
-            InputFormat::Jetstream,
+            ImportFormat::Jetstream,
             r#"{"subject":"s","seq":1,"data":"/w==","time":"2026-01-31T12:00:00Z"}"#,
             r"s  2026-01-31T12:00:00Z \xFF",
             "seq",
         ),
         (
-            InputFormat::Jetstream,
+            ImportFormat::Jetstream,
             r#"{"Subject":"s","Reply":"","Header":{"Type":["T"]},"Data":"YQ=="}"#,
             "s type=T; - a",
             "Reply",
         ),
         (
-            InputFormat::Cloudevents,
+            ImportFormat::Cloudevents,
             r#"{"specversion":"1.0","id":"e","source":"/","type":"T","subject":"s","n":7,"data":"a"}"#,
             r#"s content-type=application/json;id=e;n=7;source=/;specversion=1.0;type=T; - "a""#,
             "",
         ),
         (
-            InputFormat::Raftlog,
+            ImportFormat::Raftlog,
             "{\"subject\":\"s\",\"index\":1,\"seq\":1,\"stream_name\":\"x\",\"data\":{\n \"a b\": 1\n}}",
             r#"s  - {"a b":1}"#,
             "seq stream_name",
@@ -116,7 +116,7 @@ fn feed_gives_its_oldest_event_first_and_a_linked_event_once() {
         assert!(
             read(None, &[&records[0], &records[1]])
                 .unwrap_err()
-                .is::<OutOfOrder>()
+                .is::<StreamOrderError>()
         );
     }
 }
@@ -153,5 +153,5 @@ fn error_names_the_field() {
 fn word_is_not_taken_for_base64() {
     let line = r#"{"subject":"s","seq":1,"data":"paid","time":"2026-01-31T12:00:00Z"}"#;
     assert!(read(None, &[line]).unwrap_err().to_string().contains("--format"));
-    assert!(read(Some(InputFormat::Raftlog), &[line]).unwrap().0[0].ends_with(" paid"));
+    assert!(read(Some(ImportFormat::Raftlog), &[line]).unwrap().0[0].ends_with(" paid"));
 }

@@ -9,14 +9,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The shortest time before a line of progress.
 const NOTE_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) struct Waiting {
+pub(super) struct ErasurePoller {
     began: Instant,
     limit: Duration,
     noted_at: Instant,
     noted: String,
 }
 
-impl Waiting {
+impl ErasurePoller {
     pub(super) fn up_to(limit: Duration) -> Self {
         let began = Instant::now();
         Self {

@@ -10,14 +10,14 @@ use crate::attributes;
 pub(super) const ENTRIES_MAX: usize = 50;
 
 /// A page that is being filled with subjects in byte order.
-pub(super) struct Groups<'a> {
+pub(super) struct SubjectPageBuilder<'a> {
     prefix: &'a str,
     entries: Vec<Entry>,
     /// Every subject up to this text has an entry, in this page or an earlier one. It only increases.
     after: String,
 }
 
-impl<'a> Groups<'a> {
+impl<'a> SubjectPageBuilder<'a> {
     pub(super) fn new(prefix: &'a str, after: &str) -> Self {
         Self {
             prefix,
@@ -53,12 +53,12 @@ impl<'a> Groups<'a> {
             }
             self.entries.push(entry);
         }
-        self.pass(&passed);
+        self.advance_to(&passed);
         true
     }
 
     /// Notes that all subjects up to this text were added.
-    pub(super) fn pass(&mut self, text: &str) {
+    pub(super) fn advance_to(&mut self, text: &str) {
         if *text > *self.after {
             text.clone_into(&mut self.after);
         }
@@ -90,7 +90,7 @@ impl<'a> Groups<'a> {
 mod tests {
     use super::*;
 
-    fn add(groups: &mut Groups<'_>, subject: &str) -> bool {
+    fn add(groups: &mut SubjectPageBuilder<'_>, subject: &str) -> bool {
         groups.add(ListedSubject {
             subject: subject.to_owned(),
             ..ListedSubject::default()
@@ -105,7 +105,7 @@ mod tests {
             ("a", "a a/ a/1 [a/2/] a0 [ab/]"),
             ("a/2/", "a/2/x a/2/y"),
         ] {
-            let mut groups = Groups::new(prefix, "");
+            let mut groups = SubjectPageBuilder::new(prefix, "");
             for subject in subjects.iter().filter(|subject| subject.starts_with(prefix)) {
                 assert!(add(&mut groups, subject));
             }
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn the_list_continues_after_a_group_and_before_a_subject_that_did_not_fit() {
-        let mut groups = Groups::new("", "");
+        let mut groups = SubjectPageBuilder::new("", "");
         for number in 0..ENTRIES_MAX {
             assert!(add(&mut groups, &format!("{number:02}/a")));
         }
@@ -128,7 +128,7 @@ mod tests {
         assert!(("49/漢".."490").contains(&groups.after()), "{}", groups.after());
 
         let longest = "x".repeat(SUBJECT_BYTES_MAX - 2) + "/a";
-        let mut groups = Groups::new("", "");
+        let mut groups = SubjectPageBuilder::new("", "");
         assert!(add(&mut groups, &longest));
         assert_eq!(groups.after(), longest);
     }

@@ -4,7 +4,7 @@ use anstyle::{AnsiColor, Style};
 
 /// The kind of a log line, which determines its style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DemoLineKind {
     Heartbeat,
     /// Part of an election.
     Vote,
@@ -14,17 +14,19 @@ pub(super) enum Kind {
 }
 
 /// Recognizes the kind of a line by its wording, which is stable.
-pub(super) fn kind(line: &str) -> Kind {
+pub(super) fn kind(line: &str) -> DemoLineKind {
     let node_line = line.strip_prefix("Leader ").unwrap_or(line).strip_prefix("Node ");
     let rest = node_line.map(|line| line.trim_start_matches(|letter: char| letter.is_ascii_digit()));
     match rest {
-        Some(rest) if rest.starts_with(" sends AppendEntries (Heartbeat) to Node ") => Kind::Heartbeat,
-        Some(rest) if rest.starts_with(" runs RPC AppendEntries called by Node ") => Kind::Heartbeat,
-        Some(rest) if rest.starts_with(" sends RPC RequestVote to Node ") => Kind::Vote,
-        Some(rest) if rest.starts_with(" runs RPC RequestVote called by Node ") => Kind::Vote,
-        Some(rest) if rest.starts_with(" executes op=") => Kind::Executes,
-        None if line.starts_with("[CLIENT] ") => Kind::Accepted,
-        _ => Kind::Other,
+        Some(rest) if rest.starts_with(" sends AppendEntries (Heartbeat) to Node ") => {
+            DemoLineKind::Heartbeat
+        }
+        Some(rest) if rest.starts_with(" runs RPC AppendEntries called by Node ") => DemoLineKind::Heartbeat,
+        Some(rest) if rest.starts_with(" sends RPC RequestVote to Node ") => DemoLineKind::Vote,
+        Some(rest) if rest.starts_with(" runs RPC RequestVote called by Node ") => DemoLineKind::Vote,
+        Some(rest) if rest.starts_with(" executes op=") => DemoLineKind::Executes,
+        None if line.starts_with("[CLIENT] ") => DemoLineKind::Accepted,
+        _ => DemoLineKind::Other,
     }
 }
 
@@ -46,11 +48,11 @@ pub(super) fn render(name: &str, number: u16, line: &str, colour: bool) -> Strin
     }
     let prefix = Style::new().fg_color(Some(COLOURS[usize::from(number) % COLOURS.len()].into()));
     let style = match kind(line) {
-        Kind::Heartbeat => Style::new().dimmed(),
-        Kind::Vote => Style::new().fg_color(Some(AnsiColor::Yellow.into())),
-        Kind::Executes => Style::new().fg_color(Some(AnsiColor::Green.into())),
-        Kind::Accepted => Style::new().bold(),
-        Kind::Other => Style::new(),
+        DemoLineKind::Heartbeat => Style::new().dimmed(),
+        DemoLineKind::Vote => Style::new().fg_color(Some(AnsiColor::Yellow.into())),
+        DemoLineKind::Executes => Style::new().fg_color(Some(AnsiColor::Green.into())),
+        DemoLineKind::Accepted => Style::new().bold(),
+        DemoLineKind::Other => Style::new(),
     };
     format!("{prefix}{name} |{prefix:#} {style}{line}{style:#}")
 }
@@ -64,27 +66,39 @@ mod tests {
         for (line, expected) in [
             (
                 "Leader Node 2 sends AppendEntries (Heartbeat) to Node 3",
-                Kind::Heartbeat,
+                DemoLineKind::Heartbeat,
             ),
-            ("Node 3 runs RPC AppendEntries called by Node 2", Kind::Heartbeat),
-            ("Node 2 sends RPC RequestVote to Node 3", Kind::Vote),
-            ("Node 3 runs RPC RequestVote called by Node 12", Kind::Vote),
-            ("Node 2 executes op=operation-1 at index=1", Kind::Executes),
+            (
+                "Node 3 runs RPC AppendEntries called by Node 2",
+                DemoLineKind::Heartbeat,
+            ),
+            ("Node 2 sends RPC RequestVote to Node 3", DemoLineKind::Vote),
+            (
+                "Node 3 runs RPC RequestVote called by Node 12",
+                DemoLineKind::Vote,
+            ),
+            (
+                "Node 2 executes op=operation-1 at index=1",
+                DemoLineKind::Executes,
+            ),
             (
                 "Node 2 executes op=Node 1 runs RPC AppendEntries called by Node 2 at index=1",
-                Kind::Executes,
+                DemoLineKind::Executes,
             ),
             (
                 "[CLIENT] Leader node1:5001 accepted → Operation 'operation-1' committed at index 1",
-                Kind::Accepted,
+                DemoLineKind::Accepted,
             ),
             (
                 "Client sends RPC SubmitClientRequest to Node Cluster Leader.",
-                Kind::Other,
+                DemoLineKind::Other,
             ),
-            ("Node 1: commitIndex=1, total entries=1", Kind::Other),
-            ("Node 1 sends RPC ReplicateLog to Node q4node1", Kind::Other),
-            ("", Kind::Other),
+            ("Node 1: commitIndex=1, total entries=1", DemoLineKind::Other),
+            (
+                "Node 1 sends RPC ReplicateLog to Node q4node1",
+                DemoLineKind::Other,
+            ),
+            ("", DemoLineKind::Other),
         ] {
             assert_eq!(kind(line), expected, "{line}");
         }

@@ -1,4 +1,4 @@
-//! Reads that make do with the operations that retention has kept.
+//! Reads that fall back to the operations that retention has kept.
 
 use raftlog_client::Error;
 
@@ -6,7 +6,7 @@ use raftlog_client::Error;
 const RESTARTS_MAX: usize = 3;
 
 /// Reads from an index on, or from the first that is kept. Also returns the latter if the read has needed it.
-pub(crate) async fn of_kept<T, F>(from: u64, read: impl Fn(u64) -> F) -> Result<(T, Option<u64>), Error>
+pub(crate) async fn read_retained<T, F>(from: u64, read: impl Fn(u64) -> F) -> Result<(T, Option<u64>), Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -14,7 +14,7 @@ where
     for _ in 0..RESTARTS_MAX {
         match read(kept_from.unwrap_or(from)).await {
             Err(Error::NoLongerHeld { first_index, .. }) => kept_from = Some(first_index),
-            answer => return Ok((answer?, kept_from)),
+            response => return Ok((response?, kept_from)),
         }
     }
     Ok((read(kept_from.unwrap_or(from)).await?, kept_from))

@@ -1,4 +1,4 @@
-//! Reads operations for the page from the replicators.
+//! Reads operations for the web UI from the replicators.
 
 use std::{
     cmp::Reverse,
@@ -13,38 +13,38 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_web_ui::Operation;
 use tokio::task::JoinSet;
 
-use super::ANSWER_TIMEOUT;
-use crate::{attributes, common::Common, failure::Failure, replicators, text};
+use super::RESPONSE_TIMEOUT;
+use crate::{attributes, common::CommandContext, failure::CliError, replicators, text};
 
-/// The variable with the path of a file that says why the page may not read operations, or is empty. The operator maintains it.
-const REFUSAL_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";
-/// Why a page that is limited to prefixes lists no latest operations. It does not try: each operation of another client would be a line in
-/// the audit log, at every refresh.
+/// The variable with the path of a file that says why the web UI may not read operations, or is empty. The operator maintains it.
+const REJECTION_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";
+/// Why a web UI that is limited to prefixes lists no latest operations. It does not try: each operation of another client would be a line
+/// in the audit log, at every refresh.
 const LIMITED: &str =
     "this page may read only some subjects: enter one of its prefixes in the view of events";
-/// Number of operations that the page lists.
+/// Number of operations that the web UI lists.
 const LATEST_MAX: u64 = 8;
 /// Time limit for a search by subject that makes no progress.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct Operations {
+pub(super) struct UiOperationReader {
     /// Searches go through the nodes; each other request selects its replicator.
     log: OperationLog,
-    /// The latest operations of the previous answer.
+    /// The latest operations of the previous response.
     latest: Mutex<Vec<Operation>>,
     /// The addresses in `--replicators`, for those that are reached by other names than the nodes know.
     given: Option<Vec<Endpoint>>,
 }
 
-/// A replicator that answers.
-pub(super) struct Replicator {
+/// A replicator that responds.
+pub(super) struct ReachableReplicator {
     pub(super) endpoint: Endpoint,
     /// The last operation that it has.
     last_index: u64,
 }
 
-impl Operations {
-    pub(super) fn new(common: &Common) -> Result<Self, Failure> {
+impl UiOperationReader {
+    pub(super) fn new(common: &CommandContext) -> Result<Self, CliError> {
         Ok(Self {
             log: common
                 .log_of(
@@ -60,29 +60,32 @@ impl Operations {
         })
     }
 
-    /// Finds the replicators that answer, the most advanced first. If there are none, returns the reason, such as a missing permission.
-    pub(super) async fn replicators(&self, nodes: &[Observation]) -> anyhow::Result<Vec<Replicator>> {
-        if let Some(refusal) = refusal() {
-            bail!(refusal);
+    /// Finds the replicators that respond, the most advanced first. If there are none, returns the reason, such as a missing permission.
+    pub(super) async fn replicators(
+        &self,
+        nodes: &[Observation],
+    ) -> anyhow::Result<Vec<ReachableReplicator>> {
+        if let Some(rejection) = rejection() {
+            bail!(rejection);
         }
         if let Some(given) = &self.given {
-            return self.answering(given.clone()).await;
+            return self.reachable(given.clone()).await;
         }
-        match self.answering(named(nodes)).await {
+        match self.reachable(reported_replicators(nodes)).await {
             // Only the nodes may be reachable from here.
             Err(error) => self
-                .answering(replicators::serving_nodes(nodes))
+                .reachable(replicators::serving_nodes(nodes))
                 .await
                 .map_err(|_| error),
             answering => answering,
         }
     }
 
-    async fn answering(&self, replicators: Vec<Endpoint>) -> anyhow::Result<Vec<Replicator>> {
+    async fn reachable(&self, replicators: Vec<Endpoint>) -> anyhow::Result<Vec<ReachableReplicator>> {
         let mut requests = JoinSet::new();
         for replicator in replicators {
             let log = self.log.clone();
-            requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
+            requests.spawn(async move { (log.status_of(&replicator, RESPONSE_TIMEOUT).await, replicator) });
         }
         let mut answering = Vec::new();
         let mut errors = Vec::new();
@@ -92,7 +95,7 @@ impl Operations {
                 Ok(status) if status.commit_index > 0 && status.commit_hash == 0 => {
                     errors.push(LIMITED.to_owned());
                 }
-                Ok(status) => answering.push(Replicator {
+                Ok(status) => answering.push(ReachableReplicator {
                     endpoint: replicator,
                     last_index: status.commit_index,
                 }),
@@ -109,9 +112,9 @@ impl Operations {
 
     /// Reads the latest operations from the most advanced replicator, except for those that are known already. The newest is
     /// the first.
-    pub(super) async fn latest(&self, answering: &[Replicator]) -> Vec<Operation> {
+    pub(super) async fn latest(&self, answering: &[ReachableReplicator]) -> Vec<Operation> {
         let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(Replicator { endpoint, last_index }) = answering.first() else {
+        let Some(ReachableReplicator { endpoint, last_index }) = answering.first() else {
             // The permission to read them may have been withdrawn.
             return Vec::new();
         };
@@ -143,10 +146,10 @@ impl Operations {
         for &index in indexes {
             let log = self.log.clone();
             let replicator = endpoint.clone();
-            requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
+            requests.spawn(async move { log.operation_of(&replicator, index, RESPONSE_TIMEOUT).await });
         }
-        let answers = requests.join_all().await;
-        answers.iter().flatten().map(listed).collect()
+        let responses = requests.join_all().await;
+        responses.iter().flatten().map(listed).collect()
     }
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
@@ -166,11 +169,15 @@ impl Operations {
     }
 
     /// Reads an operation from the first replicator that still has it.
-    pub(super) async fn content(&self, answering: &[Replicator], index: u64) -> Option<LoggedOperation> {
+    pub(super) async fn content(
+        &self,
+        answering: &[ReachableReplicator],
+        index: u64,
+    ) -> Option<LoggedOperation> {
         for replicator in answering {
             if let Ok(read) = self
                 .log
-                .operation_of(&replicator.endpoint, index, ANSWER_TIMEOUT)
+                .operation_of(&replicator.endpoint, index, RESPONSE_TIMEOUT)
                 .await
             {
                 return Some(read);
@@ -180,10 +187,10 @@ impl Operations {
     }
 }
 
-/// Why the page may not read, if the operator says so. The page then does not try: each refused call would be a line in the audit log.
-pub(super) fn refusal() -> Option<String> {
-    let refusal = std::fs::read_to_string(std::env::var_os(REFUSAL_FILE)?).ok();
-    refusal.filter(|refusal| !refusal.is_empty())
+/// Why the web UI may not read, if the operator says so. The web UI then does not try: each rejected call would be a line in the audit log.
+pub(super) fn rejection() -> Option<String> {
+    let rejection = std::fs::read_to_string(std::env::var_os(REJECTION_FILE)?).ok();
+    rejection.filter(|rejection| !rejection.is_empty())
 }
 
 fn listed(operation: &LoggedOperation) -> Operation {
@@ -200,7 +207,7 @@ fn listed(operation: &LoggedOperation) -> Operation {
 }
 
 /// The connected replicators that the nodes report.
-fn named(nodes: &[Observation]) -> Vec<Endpoint> {
+fn reported_replicators(nodes: &[Observation]) -> Vec<Endpoint> {
     let views = nodes.iter().filter_map(|node| node.status.as_ref());
     let connected = views.filter(|view| member::replicator(view).is_some());
     connected

@@ -1,6 +1,6 @@
 //! The status of all members, also of those that cannot be reached from here, as behind a load balancer or a port-forward.
 //!
-//! A member is not down because raftctl cannot reach it, and a leader is not alive because a follower names it. So a node that answers is
+//! A member is not down because raftctl cannot reach it, and a leader is not alive because a follower names it. So a node that responds is
 //! asked for the status of the others. Nodes up to version 0.2.0 do not pass it on; through them, a call confirms the leader.
 
 use std::{
@@ -19,34 +19,34 @@ use tokio::task::JoinSet;
 
 use crate::{
     cluster_status,
-    common::{Common, Origin},
-    failure::Failure,
+    common::{CommandContext, EndpointOrigin},
+    failure::CliError,
 };
 
 /// With the default election timeout, a follower has noticed after this time that its leader is gone.
 const NOTICED_WITHIN: Duration = Duration::from_millis(3_100);
 
-/// Gathers the status of a cluster, once or repeatedly.
-pub(crate) struct Survey {
+/// Collects the status of a cluster, once or repeatedly.
+pub(crate) struct ClusterStatusCollector {
     client: Client,
-    origin: Origin,
-    /// Time limit for each answer.
+    origin: EndpointOrigin,
+    /// Time limit for each response.
     timeout: Duration,
     /// Each call, and whether it was denied. It is not repeated then, as each denial is a line in the audit log.
     calls: [(LeaderCall, AtomicBool); 2],
 }
 
 /// The statuses and errors that are known so far.
-struct Gathered {
+struct CollectedStatuses {
     nodes: Vec<Observation>,
-    /// No member answers at the address that it advertises, so the errors at those addresses say nothing about members.
+    /// No member responds at the address that it advertises, so the errors at those addresses say nothing about members.
     is_outside: bool,
     /// Numbers of the nodes that another member has just failed to reach for raftctl.
     down: BTreeSet<u32>,
 }
 
-impl Survey {
-    pub(crate) fn new(common: &Common, timeout: Duration) -> Result<Self, Failure> {
+impl ClusterStatusCollector {
+    pub(crate) fn new(common: &CommandContext, timeout: Duration) -> Result<Self, CliError> {
         Ok(Self {
             client: common.client(Options::default())?,
             origin: common.origin,
@@ -57,15 +57,15 @@ impl Survey {
 
     /// A view of each endpoint, and of each other member.
     pub(crate) async fn endpoints(&self) -> Vec<Observation> {
-        let mut gathered = self.gather().await;
-        if let Some((leader, follower)) = gathered.doubtful_leader() {
-            match self.confirm(&follower).await {
+        let mut gathered = self.collect().await;
+        if let Some((leader, follower)) = gathered.unconfirmed_leader() {
+            match self.confirm_leader(&follower).await {
                 Confirmation::Confirmed => gathered.hide_leader(leader, Hidden::Leads),
-                Confirmation::Failed(why) => gathered.fail(leader, format!("through {follower}, {why}")),
-                _ if self.origin != Origin::Forwarded && gathered.may_lead(leader) => {
+                Confirmation::Failed(why) => gathered.mark_down(leader, format!("through {follower}, {why}")),
+                _ if self.origin != EndpointOrigin::Forwarded && gathered.may_lead(leader) => {
                     tokio::time::sleep(NOTICED_WITHIN).await;
-                    gathered = self.gather().await;
-                    if let Some((leader, _)) = gathered.doubtful_leader()
+                    gathered = self.collect().await;
+                    if let Some((leader, _)) = gathered.unconfirmed_leader()
                         && gathered.may_lead(leader)
                     {
                         gathered.hide_leader(leader, Hidden::HeardByFollower);
@@ -75,24 +75,24 @@ impl Survey {
             }
         }
         gathered.hide_others();
-        gathered.quote_reports();
+        gathered.apply_peer_reports();
         gathered.nodes
     }
 
-    /// Like [`Survey::endpoints`], for commands that count nodes: a node appears once.
+    /// Like [`ClusterStatusCollector::endpoints`], for commands that count nodes: a node appears once.
     pub(crate) async fn nodes(&self) -> Vec<Observation> {
         cluster_status::distinct(self.endpoints().await)
     }
 
-    /// Asks the endpoints, then the members that they list, and then a member for those that are silent.
-    async fn gather(&self) -> Gathered {
+    /// Asks the endpoints, then the members that they list, and then a member for those that are unreachable.
+    async fn collect(&self) -> CollectedStatuses {
         let nodes = cluster_status::fetch(&self.client, self.timeout, self.origin).await;
-        let mut gathered = Gathered {
-            is_outside: self.origin != Origin::Forwarded && !nodes.iter().any(is_at_own_address),
+        let mut gathered = CollectedStatuses {
+            is_outside: self.origin != EndpointOrigin::Forwarded && !nodes.iter().any(is_at_own_address),
             nodes,
             down: BTreeSet::new(),
         };
-        let Some((through, silent)) = gathered.silent_members() else {
+        let Some((through, silent)) = gathered.unreachable_members() else {
             return gathered;
         };
         let mut requests = JoinSet::new();
@@ -101,17 +101,19 @@ impl Survey {
             let through = through.clone();
             let timeout = self.timeout;
             requests.spawn(async move {
-                let answer = client.probe_member(&through, member.member_id, timeout).await;
-                (member.node, answer)
+                let response = client.probe_member(&through, member.member_id, timeout).await;
+                (member.node, response)
             });
         }
-        for (node, answer) in requests.join_all().await {
-            match answer {
-                // An old node answers with its own status. Behind a load balancer, it may be any of the silent members.
+        for (node, response) in requests.join_all().await {
+            match response {
+                // An old node responds with its own status. Behind a load balancer, it may be any of the unreachable members.
                 Ok(status) => {
                     let member = silent.iter().find(|member| member.member_id == status.member_id);
                     let mut nodes = gathered.nodes.iter_mut();
-                    if let Some(node) = member.and_then(|member| nodes.find(|node| lacks(node, member))) {
+                    if let Some(node) =
+                        member.and_then(|member| nodes.find(|node| lacks_status(node, member)))
+                    {
                         *node = Observation {
                             is_found: node.is_found,
                             through: Some(through.to_string()),
@@ -119,7 +121,7 @@ impl Survey {
                         };
                     }
                 }
-                Err(error) if error.cause == Cause::MemberSilent => gathered.fail(node, error.message),
+                Err(error) if error.cause == Cause::MemberSilent => gathered.mark_down(node, error.message),
                 Err(_) => {}
             }
         }
@@ -127,7 +129,7 @@ impl Survey {
     }
 
     /// Makes a call at a follower that only a leader can complete.
-    async fn confirm(&self, follower: &Endpoint) -> Confirmation {
+    async fn confirm_leader(&self, follower: &Endpoint) -> Confirmation {
         for (call, is_denied) in &self.calls {
             if is_denied.load(Ordering::Relaxed) {
                 continue;
@@ -142,12 +144,12 @@ impl Survey {
     }
 }
 
-impl Gathered {
-    /// The endpoint of a member that answers, and the members to ask it for.
-    fn silent_members(&self) -> Option<(Endpoint, Vec<Member>)> {
-        let situation = Situation::new(&self.nodes);
-        let mut current = situation.members.iter().copied();
-        let asked = situation
+impl CollectedStatuses {
+    /// The endpoint of a member that responds, and the members to ask it for.
+    fn unreachable_members(&self) -> Option<(Endpoint, Vec<Member>)> {
+        let health = Situation::new(&self.nodes);
+        let mut current = health.members.iter().copied();
+        let asked = health
             .leading()
             .or_else(|| current.find(|view| !member::is_removed(view)))?;
         // If members can be reached at their advertised addresses, an address that leads to another node is a mistake to report.
@@ -155,7 +157,7 @@ impl Gathered {
             |node: &Observation| !self.is_outside && node.silence() == Some(Silence::OtherNode);
         let is_silent = |member: &&Member| {
             let mut nodes = self.nodes.iter();
-            nodes.any(|node| lacks(node, member) && !is_misplaced(node))
+            nodes.any(|node| lacks_status(node, member) && !is_misplaced(node))
         };
         let silent = member::configuration(asked)
             .iter()
@@ -165,18 +167,18 @@ impl Gathered {
         Some((self.endpoint_of(asked)?, silent))
     }
 
-    /// The number of a leader of which there is only the word of a follower, and an endpoint of that follower.
-    fn doubtful_leader(&self) -> Option<(u32, Endpoint)> {
-        let situation = Situation::new(&self.nodes);
-        let leader = situation.silent_leader.filter(|node| !self.down.contains(node))?;
-        let follower = situation
+    /// The number of a leader that only a follower reports, and an endpoint of that follower.
+    fn unconfirmed_leader(&self) -> Option<(u32, Endpoint)> {
+        let health = Situation::new(&self.nodes);
+        let leader = health.silent_leader.filter(|node| !self.down.contains(node))?;
+        let follower = health
             .members
             .iter()
             .find(|view| member::leader(view) == Some(leader))?;
         Some((leader, self.endpoint_of(follower)?))
     }
 
-    /// Whether nothing speaks against that leader but its silence here, which it shares with all members that are no endpoints.
+    /// Whether the only evidence against that leader is that it is unreachable from here, like all members that are no endpoints.
     fn may_lead(&self, leader: u32) -> bool {
         let found = || self.nodes.iter().filter(|node| node.is_found);
         found().all(|node| node.status.is_none() || node.through.is_some())
@@ -200,23 +202,23 @@ impl Gathered {
         Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok()
     }
 
-    fn silent(&mut self, number: u32) -> impl Iterator<Item = &mut Observation> {
+    fn unreachable_views(&mut self, number: u32) -> impl Iterator<Item = &mut Observation> {
         let nodes = self.nodes.iter_mut();
         nodes.filter(move |node| node.unreachable_node == Some(number))
     }
 
-    fn fail(&mut self, number: u32, why: String) {
+    fn mark_down(&mut self, number: u32, why: String) {
         self.down.insert(number);
         if self.is_outside {
             let error = NoStatus::new(Silence::Failed, why);
-            for node in self.silent(number) {
+            for node in self.unreachable_views(number) {
                 node.unreachable = Some(error.clone());
             }
         }
     }
 
-    /// Replaces the errors at addresses that are out of sight with those of members that fail to reach the same nodes.
-    fn quote_reports(&mut self) {
+    /// Replaces the errors at addresses that cannot be reached from here with those of members that fail to reach the same nodes.
+    fn apply_peer_reports(&mut self) {
         let views = self.nodes.iter().filter_map(|node| node.status.as_ref());
         let reports = views.flat_map(|view| {
             view.unreachable.iter().map(|it| {
@@ -226,26 +228,26 @@ impl Gathered {
         });
         let reports: Vec<_> = reports.filter(|(node, _)| !self.down.contains(node)).collect();
         for (node, why) in reports {
-            self.fail(node, why);
+            self.mark_down(node, why);
         }
     }
 
     fn hide_leader(&mut self, leader: u32, hidden: Hidden) {
-        for node in self.silent(leader) {
+        for node in self.unreachable_views(leader) {
             node.hidden = Some(hidden);
         }
     }
 
-    /// Tells the remaining silent members that are out of sight from those that are down.
+    /// Distinguishes the remaining members that are only unreachable from here from those that are down.
     fn hide_others(&mut self) {
-        let situation = Situation::new(&self.nodes);
+        let health = Situation::new(&self.nodes);
         let is_outside = self.is_outside || self.nodes.iter().any(|node| node.hidden.is_some());
         let judge = |node: &Observation| {
             if node.unreachable_member.is_none() || node.hidden.is_some() {
                 node.hidden
-            } else if situation.leading().is_some() {
+            } else if health.leading().is_some() {
                 let is_misplaced = !is_outside && node.silence() == Some(Silence::OtherNode);
-                (situation.answers_leader(node) && !is_misplaced).then_some(Hidden::AnswersLeader)
+                (health.answers_leader(node) && !is_misplaced).then_some(Hidden::AnswersLeader)
             } else {
                 (is_outside && !self.is_reported(node)).then_some(Hidden::Unknown)
             }
@@ -258,14 +260,14 @@ impl Gathered {
 }
 
 /// Whether the view stands for that member, and has no status.
-fn lacks(node: &Observation, member: &Member) -> bool {
+fn lacks_status(node: &Observation, member: &Member) -> bool {
     match &node.unreachable_member {
         Some(listed) => listed.member_id == member.member_id,
         None => node.unreachable_node == Some(member.node) && node.endpoint == member.client_address,
     }
 }
 
-/// Whether a node answers at the address that it advertises. That of a load balancer, which other members advertise too, does not count.
+/// Whether a node responds at the address that it advertises. That of a load balancer, which other members advertise too, does not count.
 fn is_at_own_address(node: &Observation) -> bool {
     node.status.as_ref().is_some_and(|view| {
         let shares_it =

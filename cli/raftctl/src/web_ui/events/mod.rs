@@ -18,13 +18,13 @@ use raftlog_web_ui::events::{
 use super::operations;
 use crate::{
     attributes,
-    common::Common,
-    consumers::{self, Wanted},
-    failure::Failure,
-    kept::of_kept,
-    subject_progress::Progress,
+    common::CommandContext,
+    consumers::{self, ConsumerSelection},
+    failure::CliError,
+    retained::read_retained,
+    subject_progress::SubjectProgressReport,
 };
-use groups::Groups;
+use groups::SubjectPageBuilder;
 
 /// Number of events in a page. The view keeps as many while it follows the log.
 const EVENTS_MAX: usize = 25;
@@ -33,13 +33,13 @@ const START_BYTES_MAX: usize = 4 << 10;
 /// Time limit for a read that makes no progress.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct Reader {
+pub(super) struct UiEventReader {
     log: OperationLog,
     client: Client,
 }
 
-impl Reader {
-    pub(super) fn new(common: &Common) -> Result<Self, Failure> {
+impl UiEventReader {
+    pub(super) fn new(common: &CommandContext) -> Result<Self, CliError> {
         let options = Options {
             timeout: TIMEOUT,
             ..Options::default()
@@ -50,12 +50,12 @@ impl Reader {
             log: common
                 .log_of(endpoints, options)?
                 .waiting_for_holders(Duration::ZERO),
-            client: common.client_within(TIMEOUT)?,
+            client: common.client_with_timeout(TIMEOUT)?,
         })
     }
 
     async fn list(&self, query: &SubjectsQuery, from: u64) -> Result<Subjects, Error> {
-        let mut groups = Groups::new(&query.prefix, &query.after);
+        let mut groups = SubjectPageBuilder::new(&query.prefix, &query.after);
         let mut request = SubjectQuery::new().prefix(&query.prefix).from_index(from);
         // A large group takes one call.
         for _ in 0..groups::ENTRIES_MAX {
@@ -66,14 +66,19 @@ impl Reader {
             let Some(next) = page.next else {
                 return Ok(groups.last_page());
             };
-            groups.pass(next.begins_after());
+            groups.advance_to(next.begins_after());
             request = next;
         }
         Ok(groups.page())
     }
 
-    async fn read(&self, query: &HistoryQuery, from: u64, freshness: Freshness) -> Result<History, Error> {
-        let is_stale = freshness == Freshness::Stale;
+    async fn read(
+        &self,
+        query: &HistoryQuery,
+        from: u64,
+        freshness: UiReadConsistency,
+    ) -> Result<History, Error> {
+        let is_stale = freshness == UiReadConsistency::Stale;
         let mut history = History {
             is_stale,
             ..History::default()
@@ -87,7 +92,7 @@ impl Reader {
             Filter::Subject(subject) => Selection::new().subject(subject),
         };
         let selection = selection.from_index(from).to_index(query.to.unwrap_or(0));
-        // One more tells whether there is another page.
+        // One extra event shows whether there is another page.
         let count = EVENTS_MAX as u64 + 1;
         let selection = if query.is_oldest {
             selection.limit(count)
@@ -111,18 +116,18 @@ impl Reader {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Freshness {
+enum UiReadConsistency {
     /// The read includes every acknowledged operation, and so needs a leader.
     Linearizable,
-    /// A replicator answers with the operations that it has.
+    /// A replicator returns the operations that it has.
     Stale,
 }
 
-impl Events for Reader {
+impl Events for UiEventReader {
     async fn subjects(&self, query: &SubjectsQuery) -> Result<Subjects, Unreadable> {
         admit(&[&query.prefix, &query.after])?;
-        let list = of_kept(query.from, |from| self.list(query, from));
-        let (subjects, kept_from) = list.await.map_err(unreadable)?;
+        let list = read_retained(query.from, |from| self.list(query, from));
+        let (subjects, kept_from) = list.await.map_err(read_error)?;
         Ok(Subjects {
             kept_from,
             ..subjects
@@ -134,20 +139,20 @@ impl Events for Reader {
             Filter::All => admit(&[])?,
             Filter::Prefix(text) | Filter::Subject(text) => admit(&[text])?,
         }
-        let read = |freshness| of_kept(query.from, move |from| self.read(query, from, freshness));
-        let answer = match read(Freshness::Linearizable).await {
+        let read = |freshness| read_retained(query.from, move |from| self.read(query, from, freshness));
+        let response = match read(UiReadConsistency::Linearizable).await {
             // Events stay readable without a leader.
-            Err(Error::Failed(_)) => read(Freshness::Stale).await,
-            answer => answer,
+            Err(Error::Failed(_)) => read(UiReadConsistency::Stale).await,
+            response => response,
         };
-        let (history, kept_from) = answer.map_err(unreadable)?;
+        let (history, kept_from) = response.map_err(read_error)?;
         Ok(History { kept_from, ..history })
     }
 
     async fn progress(&self, subject: &str) -> Result<Vec<ConsumerProgress>, Unreadable> {
         admit(&[subject])?;
-        let listed = consumers::list(&self.client, Wanted::OfSubject(subject)).await;
-        let all = listed.map_err(unreadable)?;
+        let listed = consumers::list(&self.client, ConsumerSelection::OfSubject(subject)).await;
+        let all = listed.map_err(read_error)?;
         Ok(all.iter().map(|observed| progress(observed, subject)).collect())
     }
 
@@ -155,30 +160,30 @@ impl Events for Reader {
         admit(&[])?;
         let read = |freshness| {
             self.log
-                .read(index, index, freshness == Freshness::Stale)
+                .read(index, index, freshness == UiReadConsistency::Stale)
                 .collect()
         };
         // A replicator that lags behind may not know that the event is erased.
-        let read = match read(Freshness::Linearizable).await {
-            Err(Error::Failed(_)) => read(Freshness::Stale).await,
-            answer => answer,
+        let read = match read(UiReadConsistency::Linearizable).await {
+            Err(Error::Failed(_)) => read(UiReadConsistency::Stale).await,
+            response => response,
         };
-        let operation = read.map_err(unreadable)?.operations.pop();
+        let operation = read.map_err(read_error)?.operations.pop();
         let absent = || Unreadable::Invalid(format!("event {index} is not committed yet"));
         operation.map(|operation| operation.data).ok_or_else(absent)
     }
 }
 
-/// Refuses a request for these subjects or prefixes that the cluster would refuse.
+/// Rejects a request for these subjects or prefixes that the cluster would reject.
 fn admit(texts: &[&str]) -> Result<(), Unreadable> {
-    if let Some(refusal) = operations::refusal() {
-        return Err(Unreadable::Forbidden(refusal));
+    if let Some(rejection) = operations::rejection() {
+        return Err(Unreadable::Forbidden(rejection));
     }
     let checked = texts.iter().try_for_each(|text| check_subject(text));
     checked.map_err(|invalid| Unreadable::Invalid(invalid.to_string()))
 }
 
-fn unreadable(error: Error) -> Unreadable {
+fn read_error(error: Error) -> Unreadable {
     match error {
         Error::Refused { reason, message }
             if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) =>
@@ -208,7 +213,7 @@ fn event(operation: LoggedOperation) -> Event {
 }
 
 fn progress(observed: &ObservedConsumer, subject: &str) -> ConsumerProgress {
-    let progress = Progress::of(observed, subject);
+    let progress = SubjectProgressReport::of(observed, subject);
     let is_held_up = progress.problem().is_some();
     let causes = progress.causes.into_iter().map(|cause| Cause {
         text: cause.text,

@@ -1,45 +1,45 @@
-//! Gathers the state of a cluster for the page.
+//! Collects the state of a cluster for the web UI.
 
 use raftlog_health::{Impact, Observation, Situation, member};
 use raftlog_proto::v1::NodeStatus;
 use raftlog_web_ui::{Cluster, Details, Finding, Member, Operation, Source};
 
-use super::{ANSWER_TIMEOUT, consumers, operations::Operations, reads::Reads};
+use super::{RESPONSE_TIMEOUT, consumers, operations::UiOperationReader, read_probe::ReadLatencyProbe};
 use crate::{
     advice, attributes,
-    common::Common,
-    failure::Failure,
-    location::{State, locate},
-    parking, status_json,
-    survey::Survey,
-    text,
+    common::CommandContext,
+    failure::CliError,
+    location::{OperationStage, locate},
+    parking,
+    status_collector::ClusterStatusCollector,
+    status_json, text,
 };
 
-/// Maximum number of bytes of an operation that the page shows.
+/// Maximum number of bytes of an operation that the web UI shows.
 const CONTENT_BYTES_MAX: usize = 64 << 10;
 
-pub(super) struct Gatherer {
-    survey: Survey,
-    common: Common,
-    operations: Operations,
-    reads: Reads,
-    consumers: consumers::Checks,
+pub(super) struct UiStateCollector {
+    status_collector: ClusterStatusCollector,
+    common: CommandContext,
+    operations: UiOperationReader,
+    read_probe: ReadLatencyProbe,
+    consumers: consumers::ConsumerStatusCache,
 }
 
-impl Gatherer {
-    pub(super) fn new(common: &Common) -> Result<Self, Failure> {
+impl UiStateCollector {
+    pub(super) fn new(common: &CommandContext) -> Result<Self, CliError> {
         Ok(Self {
-            survey: Survey::new(common, ANSWER_TIMEOUT)?,
+            status_collector: ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?,
             common: common.clone(),
-            operations: Operations::new(common)?,
-            reads: Reads::new(common),
-            consumers: consumers::Checks::default(),
+            operations: UiOperationReader::new(common)?,
+            read_probe: ReadLatencyProbe::new(common),
+            consumers: consumers::ConsumerStatusCache::default(),
         })
     }
 
     async fn search(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
         let nodes = self.nodes().await;
-        // This fails if the page may not read operations.
+        // This fails if the web UI may not read operations.
         self.operations.replicators(&nodes).await?;
         let mut operations = self.operations.matching(prefix).await?;
         add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
@@ -47,11 +47,11 @@ impl Gatherer {
     }
 
     async fn nodes(&self) -> Vec<Observation> {
-        self.survey.nodes().await
+        self.status_collector.nodes().await
     }
 }
 
-impl Source for Gatherer {
+impl Source for UiStateCollector {
     async fn cluster(&self) -> Cluster {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await;
@@ -59,14 +59,14 @@ impl Source for Gatherer {
         let replicators = replicators.unwrap_or_default();
         let (mut operations, read, consumers) = tokio::join!(
             self.operations.latest(&replicators),
-            self.reads.measure(&nodes, &replicators),
+            self.read_probe.measure(&nodes, &replicators),
             self.consumers.latest(&self.common, &nodes)
         );
-        let situation = Situation::new(&nodes);
-        add_states(&self.common, &mut operations, &situation).await;
-        let findings = raftlog_health::findings(&situation, advice::IN_FINDINGS);
+        let health = Situation::new(&nodes);
+        add_states(&self.common, &mut operations, &health).await;
+        let findings = raftlog_health::findings(&health, advice::IN_FINDINGS);
         let unavailable =
-            findings.iter().any(|finding| finding.impact != Impact::Notice) && !situation.is_available();
+            findings.iter().any(|finding| finding.impact != Impact::Notice) && !health.is_available();
         let findings = findings
             .into_iter()
             .chain(consumers.findings())
@@ -80,17 +80,17 @@ impl Source for Gatherer {
         let is_behind_one_address = self.common.endpoints.len() == 1 && nodes.len() > 1;
         let members = nodes.iter().map(|node| {
             let own = is_behind_one_address
-                .then(|| own_address(node, &situation))
+                .then(|| own_address(node, &health))
                 .flatten();
-            member(node, own.unwrap_or(&node.endpoint).clone(), &situation)
+            member(node, own.unwrap_or(&node.endpoint).clone(), &health)
         });
         Cluster {
             name: self.common.name.clone(),
-            id: situation.clusters.first().copied().map(text::id),
+            id: health.clusters.first().copied().map(text::id),
             unavailable,
-            leader: situation.leader,
-            term: situation.term,
-            voters: situation.voters,
+            leader: health.leader,
+            term: health.term,
+            voters: health.voters,
             read_microseconds: read.and_then(|duration| u64::try_from(duration.as_micros()).ok()),
             findings: findings.collect(),
             members: members.collect(),
@@ -110,12 +110,12 @@ impl Source for Gatherer {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&replicators, index).await;
-        let situation = Situation::new(&nodes);
-        let mut location = locate(index, &situation, &[], None);
-        // Without replicators, the page may not read operations.
-        if !replicators.is_empty() && location.is_in_doubt(&situation) {
-            let listing = parking::find(&self.common, &situation, vec![index], ANSWER_TIMEOUT).await;
-            location.add_listing(&listing, &situation);
+        let health = Situation::new(&nodes);
+        let mut location = locate(index, &health, &[], None);
+        // Without replicators, the web UI may not read operations.
+        if !replicators.is_empty() && location.is_in_doubt(&health) {
+            let listing = parking::find(&self.common, &health, vec![index], RESPONSE_TIMEOUT).await;
+            location.add_listing(&listing, &health);
         }
         Details {
             index,
@@ -144,46 +144,50 @@ impl Source for Gatherer {
     }
 }
 
-async fn add_states(common: &Common, operations: &mut [Operation], situation: &Situation<'_>) {
+async fn add_states(common: &CommandContext, operations: &mut [Operation], health: &Situation<'_>) {
     let locations = operations
         .iter()
-        .map(|operation| locate(operation.index, situation, &[], None));
+        .map(|operation| locate(operation.index, health, &[], None));
     let locations: Vec<_> = locations.collect();
-    let unknown = locations.iter().filter(|it| it.state == State::OutcomeUnknown);
+    let unknown = locations
+        .iter()
+        .filter(|it| it.state == OperationStage::OutcomeUnknown);
     let unknown: Vec<u64> = unknown.map(|it| it.index).collect();
-    // The leader's replicator knows what earlier leaders have done. Members that may be down would hold up the page.
-    let listing = if !unknown.is_empty() && situation.leader.is_some() && parking::is_on_leader(situation) {
-        parking::find(common, situation, unknown, ANSWER_TIMEOUT).await
+    // The leader's replicator knows what earlier leaders have done. Members that may be down would block the web UI.
+    let listing = if !unknown.is_empty() && health.leader.is_some() && parking::is_on_leader(health) {
+        parking::find(common, health, unknown, RESPONSE_TIMEOUT).await
     } else {
-        parking::Listing::default()
+        parking::ParkedListing::default()
     };
     for (operation, mut location) in operations.iter_mut().zip(locations) {
-        location.add_listing(&listing, situation);
+        location.add_listing(&listing, health);
         let state = match location.state {
-            // A replicator has returned the operation, so it is committed. The statuses of the nodes are only older than that answer.
-            State::Unknown | State::NotAppended | State::Appended => State::Committed,
+            // A replicator has returned the operation, so it is committed. The statuses of the nodes are only older than that response.
+            OperationStage::Unknown | OperationStage::NotAppended | OperationStage::Appended => {
+                OperationStage::Committed
+            }
             state => state,
         };
         state.name().clone_into(&mut operation.state);
     }
 }
 
-/// An address that stays with a member while a load balancer changes its backend. The page tells members apart by their addresses.
-fn own_address<'a>(node: &'a Observation, situation: &Situation<'_>) -> Option<&'a String> {
+/// An address that stays with a member while a load balancer changes its backend. The web UI tells members apart by their addresses.
+fn own_address<'a>(node: &'a Observation, health: &Situation<'_>) -> Option<&'a String> {
     let (client, peer) = match (&node.status, &node.unreachable_member) {
         (Some(view), _) => (&view.client_address, &view.peer_address),
         (None, member) => member.as_ref().map(|it| (&it.client_address, &it.peer_address))?,
     };
-    let listed = member::configuration(situation.members.first()?).iter();
+    let listed = member::configuration(health.members.first()?).iter();
     let is_shared = listed.filter(|member| member.client_address == *client).count() > 1;
     Some(if is_shared { peer } else { client })
 }
 
-fn member(node: &Observation, address: String, situation: &Situation<'_>) -> Member {
+fn member(node: &Observation, address: String, health: &Situation<'_>) -> Member {
     match &node.status {
         Some(view) => Member {
-            contact_milliseconds: situation.last_contact(view.member_id),
-            ..answering(address, view)
+            contact_milliseconds: health.last_contact(view.member_id),
+            ..reachable_member(address, view)
         },
         None => Member {
             address,
@@ -198,7 +202,7 @@ fn member(node: &Observation, address: String, situation: &Situation<'_>) -> Mem
     }
 }
 
-fn answering(address: String, view: &NodeStatus) -> Member {
+fn reachable_member(address: String, view: &NodeStatus) -> Member {
     Member {
         address,
         error: None,

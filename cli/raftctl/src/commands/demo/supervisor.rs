@@ -13,35 +13,39 @@ use tokio::{
 };
 
 use super::{
-    child::{self, Event, Request},
-    plan::{Process, Role},
-    restart::{Cause, RecentEnds},
+    child::{self, ChildProcessEvent, DesiredChildState},
+    plan::{DemoProcessRole, DemoProcessSpec},
+    restart::{ProcessExitCause, RecentProcessExits},
 };
 
 /// The child processes, by their slot in the plan. Processes must be started on the main thread, because the kernel kills them
 /// when the thread that started them ends.
-pub(super) struct Children {
+pub(super) struct DemoSupervisor {
     binary: PathBuf,
-    processes: Vec<Process>,
-    requests: watch::Sender<Request>,
-    events: mpsc::Sender<Event>,
+    processes: Vec<DemoProcessSpec>,
+    desired_state: watch::Sender<DesiredChildState>,
+    events: mpsc::Sender<ChildProcessEvent>,
     running: BTreeSet<usize>,
     started: Vec<Instant>,
-    ends: Vec<RecentEnds>,
+    exits: Vec<RecentProcessExits>,
     /// When processes that ended are started again.
     restarts: BTreeMap<usize, Instant>,
 }
 
-impl Children {
-    pub(super) fn new(binary: PathBuf, processes: Vec<Process>, events: mpsc::Sender<Event>) -> Self {
-        let (requests, _) = watch::channel(Request::Run);
+impl DemoSupervisor {
+    pub(super) fn new(
+        binary: PathBuf,
+        processes: Vec<DemoProcessSpec>,
+        events: mpsc::Sender<ChildProcessEvent>,
+    ) -> Self {
+        let (desired_state, _) = watch::channel(DesiredChildState::Run);
         Self {
             binary,
-            requests,
+            desired_state,
             events,
             running: BTreeSet::new(),
             started: vec![Instant::now(); processes.len()],
-            ends: vec![RecentEnds::default(); processes.len()],
+            exits: vec![RecentProcessExits::default(); processes.len()],
             restarts: BTreeMap::new(),
             processes,
         }
@@ -52,7 +56,7 @@ impl Children {
         &self.binary
     }
 
-    pub(super) fn processes(&self) -> &[Process] {
+    pub(super) fn processes(&self) -> &[DemoProcessSpec] {
         &self.processes
     }
 
@@ -64,7 +68,7 @@ impl Children {
             slot,
             process.role.stop_order(),
             child,
-            self.requests.subscribe(),
+            self.desired_state.subscribe(),
             self.events.clone(),
         ));
         self.started[slot] = Instant::now();
@@ -77,17 +81,21 @@ impl Children {
     }
 
     /// Whether a process that has just ended was killed or stopped, or failed by itself.
-    pub(super) fn cause_of_exit(&self, slot: usize, status: &io::Result<std::process::ExitStatus>) -> Cause {
-        if self.processes[slot].role == Role::StateMachine && child::is_success(status) {
-            Cause::of_successful_command(self.started[slot].elapsed())
+    pub(super) fn cause_of_exit(
+        &self,
+        slot: usize,
+        status: &io::Result<std::process::ExitStatus>,
+    ) -> ProcessExitCause {
+        if self.processes[slot].role == DemoProcessRole::StateMachine && child::is_success(status) {
+            ProcessExitCause::of_successful_command(self.started[slot].elapsed())
         } else {
             child::cause_of_exit(status)
         }
     }
 
     /// Schedules the next start of a process that ended, and returns the delay until then; `None` if it keeps failing.
-    pub(super) fn schedule_restart(&mut self, slot: usize, cause: Cause) -> Option<Duration> {
-        let delay = self.ends[slot].record(cause, self.started[slot].elapsed())?;
+    pub(super) fn schedule_restart(&mut self, slot: usize, cause: ProcessExitCause) -> Option<Duration> {
+        let delay = self.exits[slot].record(cause, self.started[slot].elapsed())?;
         self.restarts.insert(slot, Instant::now() + delay);
         Some(delay)
     }
@@ -117,21 +125,21 @@ impl Children {
         else {
             return;
         };
-        self.requests.send_if_modified(|request| {
-            let next = if *request == Request::Kill {
-                Request::Kill
+        self.desired_state.send_if_modified(|request| {
+            let next = if *request == DesiredChildState::Kill {
+                DesiredChildState::Kill
             } else {
-                Request::Stop(stopping)
+                DesiredChildState::Stop(stopping)
             };
             std::mem::replace(request, next) != next
         });
     }
 
     pub(super) fn kill(&self) {
-        let _ = self.requests.send(Request::Kill);
+        let _ = self.desired_state.send(DesiredChildState::Kill);
     }
 
     pub(super) fn are_killed(&self) -> bool {
-        *self.requests.borrow() == Request::Kill
+        *self.desired_state.borrow() == DesiredChildState::Kill
     }
 }

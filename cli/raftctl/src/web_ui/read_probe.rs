@@ -6,26 +6,30 @@ use raftlog_client::{Endpoint, OperationLog, Options};
 use raftlog_health::Observation;
 use tokio::{sync::Mutex, time::timeout};
 
-use super::{ANSWER_TIMEOUT, operations::Replicator};
-use crate::common::Common;
+use super::{RESPONSE_TIMEOUT, operations::ReachableReplicator};
+use crate::common::CommandContext;
 
-pub(super) struct Reads {
-    common: Common,
+pub(super) struct ReadLatencyProbe {
+    common: CommandContext,
     /// A reader of these replicators, which is connected.
     reader: Mutex<Option<(Vec<Endpoint>, OperationLog)>>,
 }
 
-impl Reads {
-    pub(super) fn new(common: &Common) -> Self {
+impl ReadLatencyProbe {
+    pub(super) fn new(common: &CommandContext) -> Self {
         Self {
             common: common.clone(),
             reader: Mutex::new(None),
         }
     }
 
-    /// Reads beyond the last operation, so that the answer has no content: the leader confirms that there are no more. `None` without an
-    /// answer in time, and for the first read, which also connects.
-    pub(super) async fn measure(&self, nodes: &[Observation], answering: &[Replicator]) -> Option<Duration> {
+    /// Reads beyond the last operation, so that the response has no content: the leader confirms that there are no more. `None` without a
+    /// response in time, and for the first read, which also connects.
+    pub(super) async fn measure(
+        &self,
+        nodes: &[Observation],
+        answering: &[ReachableReplicator],
+    ) -> Option<Duration> {
         let committed = nodes
             .iter()
             .filter_map(|node| Some(node.status.as_ref()?.commit_index));
@@ -46,11 +50,11 @@ impl Reads {
         let until_current = true;
         let allow_stale = false;
         let mut read = log.watch(next, until_current, allow_stale);
-        let answer = timeout(ANSWER_TIMEOUT, async {
+        let response = timeout(RESPONSE_TIMEOUT, async {
             while read.next().await?.is_some() {}
             Ok::<(), raftlog_client::Error>(())
         });
-        let is_answered = matches!(answer.await, Ok(Ok(())));
+        let is_answered = matches!(response.await, Ok(Ok(())));
         let duration = start.elapsed();
         if is_answered {
             *reader = Some((replicators, log));

@@ -1,4 +1,4 @@
-//! Checks the consumers for the page, less often than the members: each with parked queues costs the leader a call.
+//! Checks the consumers for the web UI, less often than the members: each with parked queues costs the leader a call.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use raftlog_web_ui::{Consumer, ParkedQueue};
 use tokio::sync::Mutex;
 
 use super::operations;
-use crate::{common::Common, consumer_causes, consumers};
+use crate::{common::CommandContext, consumer_causes, consumers};
 
-/// Time limit for each call. The leader may count for half a second before it answers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for each call. The leader may count for half a second before it responds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time until the next check.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between checks after a denial. It is longer, because each denial is a line in the audit log.
@@ -20,20 +20,21 @@ const INTERVAL_IF_DENIED: Duration = Duration::from_secs(30);
 
 /// The result of the latest check, and when the next is due.
 #[derive(Default)]
-pub(super) struct Checks(Mutex<Option<(ConsumersView, Instant)>>);
+pub(super) struct ConsumerStatusCache(Mutex<Option<(ConsumersView, Instant)>>);
 
-impl Checks {
-    pub(super) async fn latest(&self, common: &Common, nodes: &[Observation]) -> ConsumersView {
+impl ConsumerStatusCache {
+    pub(super) async fn latest(&self, common: &CommandContext, nodes: &[Observation]) -> ConsumersView {
         let known = ConsumersView::without_asking(&Situation::new(nodes));
-        if let Some(known) = known.or_else(|| operations::refusal().map(ConsumersView::Unchecked)) {
+        if let Some(known) = known.or_else(|| operations::rejection().map(ConsumersView::Unchecked)) {
             return known;
         }
         let mut latest = self.0.lock().await;
         if let Some((consumers, _)) = latest.as_ref().filter(|(_, due)| Instant::now() < *due) {
             return consumers.clone();
         }
-        let answer = consumers::ask(common, nodes, consumers::Wanted::All, ANSWER_TIMEOUT).await;
-        let interval = match &answer {
+        let response =
+            consumers::fetch(common, nodes, consumers::ConsumerSelection::All, RESPONSE_TIMEOUT).await;
+        let interval = match &response {
             Err(Error::Refused { reason, .. })
                 if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) =>
             {
@@ -41,7 +42,7 @@ impl Checks {
             }
             _ => INTERVAL,
         };
-        let consumers = answer.unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string()));
+        let consumers = response.unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string()));
         *latest = Some((consumers.clone(), Instant::now() + interval));
         consumers
     }

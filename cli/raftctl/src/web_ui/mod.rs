@@ -1,10 +1,10 @@
-//! The page that shows the cluster and its events, which `ui` and `demo` serve.
+//! The web UI that shows the cluster and its events, which `ui` and `demo` serve.
 
+mod collector;
 mod consumers;
 mod events;
-mod gatherer;
 mod operations;
-mod reads;
+mod read_probe;
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,18 +12,18 @@ use raftlog_net::address;
 use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
-use crate::{common::Common, failure::Failure};
-use gatherer::Gatherer;
+use crate::{common::CommandContext, failure::CliError};
+use collector::UiStateCollector;
 
-/// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
+/// Time limit for the response of each node and replicator. A paused node delays the web UI by this time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// A page that waits to be served.
-pub(crate) struct Page {
+/// A web UI that has its listener, and is not served yet.
+pub(crate) struct WebUiServer {
     listener: TcpListener,
     address: SocketAddr,
-    gatherer: Gatherer,
-    events: events::Reader,
+    collector: UiStateCollector,
+    events: events::UiEventReader,
     names: Vec<String>,
 }
 
@@ -32,26 +32,26 @@ pub(crate) fn on_localhost(port: u16) -> SocketAddr {
     SocketAddr::new(address::loopback(), port)
 }
 
-impl Page {
-    /// Listens at the address, which is the value of `flag`. `names`: host names by which browsers may open the page, besides localhost.
+impl WebUiServer {
+    /// Listens at the address, which is the value of `flag`. `names`: host names by which browsers may open the web UI, besides localhost.
     pub(crate) fn open(
-        common: &Common,
+        common: &CommandContext,
         flag: &str,
         address: SocketAddr,
         names: Vec<String>,
-    ) -> Result<Self, Failure> {
-        let gatherer = Gatherer::new(common)?;
-        let events = events::Reader::new(common)?;
-        let listener = http::bind(flag, address).map_err(Failure::failed)?;
+    ) -> Result<Self, CliError> {
+        let collector = UiStateCollector::new(common)?;
+        let events = events::UiEventReader::new(common)?;
+        let listener = http::bind(flag, address).map_err(CliError::failed)?;
         let address = listener.local_addr().map_err(|error| {
-            Failure::failed(format!(
+            CliError::failed(format!(
                 "cannot determine the address of the page: {error}; give {flag}"
             ))
         })?;
         Ok(Self {
             listener,
             address,
-            gatherer,
+            collector,
             events,
             names,
         })
@@ -67,6 +67,6 @@ impl Page {
     }
 
     pub(crate) async fn serve(self) {
-        raftlog_web_ui::serve(self.listener, self.gatherer, self.events, self.names).await;
+        raftlog_web_ui::serve(self.listener, self.collector, self.events, self.names).await;
     }
 }
