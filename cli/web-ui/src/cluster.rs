@@ -1,4 +1,4 @@
-//! The state of a cluster, as the page reads it.
+//! The state of a cluster, as the web UI reads it.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use serde::Serialize;
 
 /// The state of a cluster at a moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Cluster {
+pub struct UiClusterState {
     /// The name by which the user knows the cluster, if any.
     pub name: Option<String>,
-    /// The cluster's ID; `None` if no member answers.
+    /// The cluster's ID; `None` if no member responds.
     pub id: Option<String>,
-    /// Submissions wait or are refused, or no majority of the voters is ready.
+    /// Submissions wait or are rejected, or no majority of the voters is ready.
     pub unavailable: bool,
     /// Node number; `None` without a leader.
     pub leader: Option<u32>,
@@ -19,25 +19,25 @@ pub struct Cluster {
     pub term: u64,
     /// Number of voters.
     pub voters: usize,
-    /// Duration of a read that includes all acknowledged operations; `None` if there was no answer in time.
+    /// Duration of a read that includes all acknowledged operations; `None` if there was no response in time.
     pub read_microseconds: Option<u64>,
     /// By node number.
-    pub members: Vec<Member>,
+    pub members: Vec<UiMember>,
     /// The latest committed operations, the newest first.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<UiOperation>,
     /// The reason if operations cannot be read, such as a missing permission.
     pub unreadable: Option<String>,
     /// By name.
-    pub consumers: Vec<Consumer>,
+    pub consumers: Vec<UiConsumer>,
     /// A sentence without its period, if the consumers could not be checked.
     pub consumers_unchecked: Option<String>,
     /// The problems, the most important first.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<UiFinding>,
 }
 
 /// A consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Consumer {
+pub struct UiConsumer {
     /// Its name.
     pub name: String,
     /// Its status in one line.
@@ -47,14 +47,14 @@ pub struct Consumer {
     /// Number of its parked queues.
     pub parked: u32,
     /// The oldest of them.
-    pub parked_queues: Vec<ParkedQueue>,
-    /// A line for each other thing that holds it up, such as its oldest failing queue. The lines have text of users.
+    pub parked_queues: Vec<UiParkedQueue>,
+    /// A line for each other thing that blocks it, such as its oldest failing queue. The lines have text of users.
     pub causes: Vec<String>,
 }
 
 /// A parked queue of a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct ParkedQueue {
+pub struct UiParkedQueue {
     /// Empty if it has none.
     pub subject: String,
     /// Its next operation.
@@ -65,12 +65,12 @@ pub struct ParkedQueue {
     pub error: String,
 }
 
-/// A member of the cluster, or an address that does not answer. All indexes are operation indexes.
+/// A member of the cluster, or an address that does not respond. All indexes are operation indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Member {
+pub struct UiMember {
     /// HOST:PORT for clients.
     pub address: String,
-    /// Why there is no status; `None` if the member answers. Without a status, all later fields are empty.
+    /// Why there is no status; `None` if the member responds. Without a status, all later fields are empty.
     pub error: Option<String>,
     /// It has no status only because it cannot be reached from here: nothing shows that it is down.
     pub hidden: bool,
@@ -80,7 +80,7 @@ pub struct Member {
     pub role: String,
     /// Its latest term.
     pub term: u64,
-    /// Milliseconds since it has answered the leader; `None` for the leader, and without a leader.
+    /// Milliseconds since its last response to the leader; `None` for the leader, and without a leader.
     pub contact_milliseconds: Option<u64>,
     /// Whether it can serve requests.
     pub ready: bool,
@@ -96,7 +96,7 @@ pub struct Member {
     pub executed: Option<u64>,
     /// False while its replicator leaves execution to that of the leader: then `executed` is the progress of that replicator.
     pub executes: bool,
-    /// Operations that its replicator has given up since it started. `executed` passes them.
+    /// Operations that its replicator has skipped since it started. `executed` passes them.
     pub skipped: u64,
     /// Operations that its replicator holds as parked. `executed` passes them.
     pub parked: u64,
@@ -114,7 +114,7 @@ pub struct Member {
 
 /// A committed operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Operation {
+pub struct UiOperation {
     /// Its index.
     pub index: u64,
     /// The term in which it was appended.
@@ -127,16 +127,16 @@ pub struct Operation {
     pub subject: String,
     /// In RFC 3339; `None` before feature level 3.
     pub time: Option<String>,
-    /// As in [`Details::state`].
+    /// As in [`UiOperationDetails::state`].
     pub state: String,
-    /// It is a stub.
+    /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
 }
 
 /// All that is known about an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Details {
+pub struct UiOperationDetails {
     /// Its index.
     pub index: u64,
     /// A name for scripts, such as `committed`.
@@ -147,7 +147,7 @@ pub struct Details {
     pub persisted_on: Vec<u32>,
     /// Numbers of the nodes whose replicators have executed it.
     pub executed_on: Vec<u32>,
-    /// Numbers of the nodes whose replicators have given it up.
+    /// Numbers of the nodes whose replicators have skipped it.
     pub skipped_on: Vec<u32>,
     /// Numbers of the nodes whose replicators hold it as parked.
     pub parked_on: Vec<u32>,
@@ -159,7 +159,7 @@ pub struct Details {
     pub bytes: Option<usize>,
     /// Its content, or the beginning of it.
     pub content: Option<String>,
-    /// As in [`Operation::time`].
+    /// As in [`UiOperation::time`].
     pub time: Option<String>,
     /// Empty if it has none.
     pub subject: Option<String>,
@@ -167,14 +167,14 @@ pub struct Details {
     pub submitter: Option<String>,
     /// By name.
     pub headers: Option<BTreeMap<String, String>>,
-    /// It is a stub.
+    /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
 }
 
 /// Something that is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub struct UiFinding {
     /// A name for scripts.
     pub problem: String,
     /// The cause.

@@ -1,7 +1,7 @@
-//! The files of the page. They are part of the binary.
+//! The files of the web UI. They are part of the binary.
 
 /// A file: its path, media type and content.
-type File = (&'static str, &'static str, &'static str);
+type StaticAsset = (&'static str, &'static str, &'static str);
 
 macro_rules! script {
     ($name:literal) => {
@@ -23,7 +23,7 @@ macro_rules! style {
     };
 }
 
-pub(crate) const FILES: [File; 27] = [
+pub(crate) const FILES: [StaticAsset; 27] = [
     (
         "/",
         "text/html; charset=utf-8",

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, header};
 
-/// Returns why a request is refused. `names`: host names of this server besides those of loopback.
-pub(crate) fn refusal(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
+/// Returns why a request is rejected. `names`: host names of this server besides those of loopback.
+pub(crate) fn rejection(headers: &HeaderMap, names: &[String]) -> Option<&'static str> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("invalid"));
     let hosts = headers.get_all(header::HOST).iter().count();
     let host = text("host").unwrap_or_default();
@@ -117,8 +117,8 @@ mod tests {
             for (name, value) in [("host", host)].iter().chain(more) {
                 headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
             }
-            assert_eq!(refusal(&headers, &names).is_none(), is_accepted, "{headers:?}");
+            assert_eq!(rejection(&headers, &names).is_none(), is_accepted, "{headers:?}");
         }
-        assert!(refusal(&HeaderMap::new(), &names).is_some(), "no host");
+        assert!(rejection(&HeaderMap::new(), &names).is_some(), "no host");
     }
 }

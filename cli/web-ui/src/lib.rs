@@ -1,9 +1,10 @@
 //! A read-only web page that shows a cluster: its leader, the log of each member, the latest operations, the consumers, and what is wrong.
 //!
-//! [`serve`] answers with the page, which is part of the binary, and with the [`Cluster`] that a [`Source`] returns. Only pages of this
-//! server can read it. However many pages are open and however fast the cluster is, the source is asked at most once per interval.
+//! [`serve`] responds with the page, which is part of the binary, and with the [`UiClusterState`] that a [`UiStateSource`] returns. Only
+//! pages of this server can read it. However many pages are open and however fast the cluster is, the source is asked at most once per
+//! interval.
 //!
-//! A second view, at `/events`, shows the subjects and histories that [`events::Events`] reads.
+//! A second view, at `/events`, shows the subjects and histories that [`events::UiEventSource`] reads.
 
 mod cluster;
 pub mod events;
@@ -12,6 +13,8 @@ mod guard;
 mod sampler;
 mod server;
 
-pub use cluster::{Cluster, Consumer, Details, Finding, Member, Operation, ParkedQueue};
-pub use sampler::Source;
+pub use cluster::{
+    UiClusterState, UiConsumer, UiFinding, UiMember, UiOperation, UiOperationDetails, UiParkedQueue,
+};
+pub use sampler::UiStateSource;
 pub use server::serve;

@@ -9,7 +9,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::cluster::{Cluster, Details, Operation};
+use crate::cluster::{UiClusterState, UiOperation, UiOperationDetails};
 
 /// A state is served to all requests that arrive within this time after it was requested.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -17,37 +17,37 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of operations that are looked up at the same time. A page has at most one lookup and one search.
 const LOOKUPS_MAX: usize = 4;
 
-/// Gathers the state of a cluster.
-pub trait Source: Send + Sync + 'static {
+/// Collects the state of a cluster.
+pub trait UiStateSource: Send + Sync + 'static {
     /// Returns the current state. Must have a time limit.
-    fn cluster(&self) -> impl Future<Output = Cluster> + Send;
+    fn cluster(&self) -> impl Future<Output = UiClusterState> + Send;
 
     /// Returns what is known about the operation with this index. Must have a time limit.
-    fn operation(&self, index: u64) -> impl Future<Output = Details> + Send;
+    fn operation(&self, index: u64) -> impl Future<Output = UiOperationDetails> + Send;
 
     /// Returns the latest operations whose subject begins with `prefix`, the newest first, or why they cannot be read. Must have a time
     /// limit.
-    fn matching(&self, prefix: &str) -> impl Future<Output = anyhow::Result<Vec<Operation>>> + Send;
+    fn matching(&self, prefix: &str) -> impl Future<Output = anyhow::Result<Vec<UiOperation>>> + Send;
 }
 
-/// The answer to the page.
+/// The response to the page.
 #[derive(Serialize)]
-struct Sample<'a> {
+struct ClusterStateSample<'a> {
     /// Milliseconds between the start of the server and the request for this state.
     at: u128,
     #[serde(flatten)]
-    cluster: &'a Cluster,
+    cluster: &'a UiClusterState,
 }
 
-pub(crate) struct Sampler<S> {
+pub(crate) struct ClusterStateSampler<S> {
     source: S,
     start: Instant,
-    /// The latest state as JSON, and when it was requested. Requests wait for the lock while a state is gathered, and share it.
+    /// The latest state as JSON, and when it was requested. Requests wait for the lock while a state is collected, and share it.
     latest: Mutex<Option<(Instant, Bytes)>>,
     lookups: Semaphore,
 }
 
-impl<S: Source> Sampler<S> {
+impl<S: UiStateSource> ClusterStateSampler<S> {
     pub(crate) fn new(source: S) -> Self {
         Self {
             source,
@@ -58,13 +58,13 @@ impl<S: Source> Sampler<S> {
     }
 
     /// Returns what is known about an operation; `None` while too many others are looked up.
-    pub(crate) async fn operation(&self, index: u64) -> Option<Details> {
+    pub(crate) async fn operation(&self, index: u64) -> Option<UiOperationDetails> {
         let _permit = self.lookups.try_acquire().ok()?;
         Some(self.source.operation(index).await)
     }
 
     /// Searches operations by subject; `None` while too many others are looked up.
-    pub(crate) async fn matching(&self, prefix: &str) -> Option<anyhow::Result<Vec<Operation>>> {
+    pub(crate) async fn matching(&self, prefix: &str) -> Option<anyhow::Result<Vec<UiOperation>>> {
         let _permit = self.lookups.try_acquire().ok()?;
         Some(self.source.matching(prefix).await)
     }
@@ -81,7 +81,7 @@ impl<S: Source> Sampler<S> {
         let now = Instant::now();
         let cluster = self.source.cluster().await;
         let at = now.duration_since(self.start).as_millis();
-        let json = Bytes::from(serde_json::to_vec(&Sample {
+        let json = Bytes::from(serde_json::to_vec(&ClusterStateSample {
             at,
             cluster: &cluster,
         })?);
@@ -99,33 +99,33 @@ mod tests {
 
     use super::*;
 
-    struct Counting(Arc<AtomicU64>);
+    struct CountingStateSource(Arc<AtomicU64>);
 
-    impl Source for Counting {
-        async fn matching(&self, _: &str) -> anyhow::Result<Vec<Operation>> {
+    impl UiStateSource for CountingStateSource {
+        async fn matching(&self, _: &str) -> anyhow::Result<Vec<UiOperation>> {
             Ok(Vec::new())
         }
 
-        async fn cluster(&self) -> Cluster {
+        async fn cluster(&self) -> UiClusterState {
             tokio::time::sleep(Duration::from_secs(2)).await;
-            Cluster {
+            UiClusterState {
                 term: self.0.fetch_add(1, Ordering::Relaxed) + 1,
-                ..Cluster::default()
+                ..UiClusterState::default()
             }
         }
 
-        async fn operation(&self, index: u64) -> Details {
+        async fn operation(&self, index: u64) -> UiOperationDetails {
             tokio::time::sleep(Duration::from_secs(2)).await;
-            Details {
+            UiOperationDetails {
                 index,
-                ..Details::default()
+                ..UiOperationDetails::default()
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn few_operations_are_looked_up_at_a_time() {
-        let sampler = Arc::new(Sampler::new(Counting(Arc::default())));
+        let sampler = Arc::new(ClusterStateSampler::new(CountingStateSource(Arc::default())));
         let requests: Vec<_> = (1..=50)
             .map(|index| {
                 let sampler = Arc::clone(&sampler);
@@ -143,7 +143,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_pages_share_a_state() {
         let count = Arc::new(AtomicU64::new(0));
-        let sampler = Arc::new(Sampler::new(Counting(Arc::clone(&count))));
+        let sampler = Arc::new(ClusterStateSampler::new(CountingStateSource(Arc::clone(&count))));
         for round in 1..=3 {
             let requests: Vec<_> = (0..50)
                 .map(|_| {

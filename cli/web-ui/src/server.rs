@@ -15,16 +15,16 @@ use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
 use crate::{
-    events::{self, Events},
+    events::{self, UiEventSource},
     files::FILES,
     guard,
-    sampler::{Sampler, Source},
+    sampler::{ClusterStateSampler, UiStateSource},
 };
 
 /// Maximum number of open connections. A browser opens up to six.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Sent with every answer. The page loads nothing from elsewhere, runs no code but its own, and cannot be framed.
+/// Sent with every response. The page loads nothing from elsewhere, runs no code but its own, and cannot be framed.
 const HEADERS: [(&str, &str); 7] = [
     (
         "content-security-policy",
@@ -46,20 +46,26 @@ const BUSY: (StatusCode, &str) = (
 
 /// Serves the page until the future is dropped. There is no login: everyone who can connect to the listener can read the page. Requests
 /// must name a loopback address or one of `names` as their host.
-pub async fn serve(listener: TcpListener, source: impl Source, events: impl Events, names: Vec<String>) {
+pub async fn serve(
+    listener: TcpListener,
+    source: impl UiStateSource,
+    events: impl UiEventSource,
+    names: Vec<String>,
+) {
     let listener = Connections::new(CONNECTIONS_MAX).bound("console", listener);
     http::serve_router(listener, router(source, events, names.into())).await;
 }
 
-fn router<S: Source>(source: S, events: impl Events, names: Arc<[String]>) -> Router {
-    let data = get(|State(sampler): State<Arc<Sampler<S>>>| async move { cluster(&sampler).await });
+fn router<S: UiStateSource>(source: S, events: impl UiEventSource, names: Arc<[String]>) -> Router {
+    let data =
+        get(|State(sampler): State<Arc<ClusterStateSampler<S>>>| async move { cluster(&sampler).await });
     let lookup = get(
-        |State(sampler): State<Arc<Sampler<S>>>, Path(index): Path<u64>| async move {
+        |State(sampler): State<Arc<ClusterStateSampler<S>>>, Path(index): Path<u64>| async move {
             operation(&sampler, index).await
         },
     );
     let search = get(
-        |State(sampler): State<Arc<Sampler<S>>>, Path(prefix): Path<String>| async move {
+        |State(sampler): State<Arc<ClusterStateSampler<S>>>, Path(prefix): Path<String>| async move {
             matching(&sampler, &prefix).await
         },
     );
@@ -68,7 +74,7 @@ fn router<S: Source>(source: S, events: impl Events, names: Arc<[String]>) -> Ro
         .route("/subjects/prefix={prefix}", search)
         .route("/cluster", data)
         .route("/operations/{index}", lookup)
-        .with_state(Arc::new(Sampler::new(source)))
+        .with_state(Arc::new(ClusterStateSampler::new(source)))
         .merge(events::router(events));
     for (path, kind, content) in FILES {
         router = router.route(
@@ -79,21 +85,21 @@ fn router<S: Source>(source: S, events: impl Events, names: Arc<[String]>) -> Ro
     router.layer(middleware::from_fn_with_state(names, protect))
 }
 
-async fn cluster<S: Source>(sampler: &Sampler<S>) -> Response {
+async fn cluster<S: UiStateSource>(sampler: &ClusterStateSampler<S>) -> Response {
     match sampler.json().await {
         Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
 }
 
-async fn operation<S: Source>(sampler: &Sampler<S>, index: u64) -> Response {
+async fn operation<S: UiStateSource>(sampler: &ClusterStateSampler<S>, index: u64) -> Response {
     match sampler.operation(index).await {
         Some(details) => Json(details).into_response(),
         None => BUSY.into_response(),
     }
 }
 
-async fn matching<S: Source>(sampler: &Sampler<S>, prefix: &str) -> Response {
+async fn matching<S: UiStateSource>(sampler: &ClusterStateSampler<S>, prefix: &str) -> Response {
     match sampler.matching(prefix).await {
         Some(Ok(operations)) => Json(operations).into_response(),
         Some(Err(reason)) => (StatusCode::BAD_GATEWAY, format!("{reason:#}\n")).into_response(),
@@ -102,7 +108,7 @@ async fn matching<S: Source>(sampler: &Sampler<S>, prefix: &str) -> Response {
 }
 
 async fn protect(State(names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    let mut response = match guard::refusal(request.headers(), &names) {
+    let mut response = match guard::rejection(request.headers(), &names) {
         None => next.run(request).await,
         Some(reason) => (StatusCode::FORBIDDEN, format!("{reason:#}\n")).into_response(),
     };
@@ -123,52 +129,54 @@ mod tests {
 
     use super::*;
     use crate::{
-        cluster::{Cluster, Details, Operation},
-        events::{ConsumerProgress, History, HistoryQuery, Subjects, SubjectsQuery, Unreadable},
+        cluster::{UiClusterState, UiOperation, UiOperationDetails},
+        events::{
+            UiConsumerProgress, UiHistoryPage, UiHistoryQuery, UiReadError, UiSubjectPage, UiSubjectsQuery,
+        },
     };
 
-    struct Fixed;
+    struct MockUiSource;
 
-    impl Source for Fixed {
-        async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
-            Ok(vec![Operation {
+    impl UiStateSource for MockUiSource {
+        async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
+            Ok(vec![UiOperation {
                 subject: prefix.to_owned(),
-                ..Operation::default()
+                ..UiOperation::default()
             }])
         }
 
-        async fn cluster(&self) -> Cluster {
-            Cluster {
+        async fn cluster(&self) -> UiClusterState {
+            UiClusterState {
                 term: 7,
-                ..Cluster::default()
+                ..UiClusterState::default()
             }
         }
 
-        async fn operation(&self, index: u64) -> Details {
-            Details {
+        async fn operation(&self, index: u64) -> UiOperationDetails {
+            UiOperationDetails {
                 index,
-                ..Details::default()
+                ..UiOperationDetails::default()
             }
         }
     }
 
-    impl Events for Fixed {
-        async fn subjects(&self, query: &SubjectsQuery) -> Result<Subjects, Unreadable> {
-            Err(Unreadable::Forbidden(format!("not {}", query.prefix)))
+    impl UiEventSource for MockUiSource {
+        async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiReadError> {
+            Err(UiReadError::Forbidden(format!("not {}", query.prefix)))
         }
 
-        async fn history(&self, query: &HistoryQuery) -> Result<History, Unreadable> {
-            Ok(History {
+        async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiReadError> {
+            Ok(UiHistoryPage {
                 searched_through: query.from,
-                ..History::default()
+                ..UiHistoryPage::default()
             })
         }
 
-        async fn progress(&self, _: &str) -> Result<Vec<ConsumerProgress>, Unreadable> {
+        async fn progress(&self, _: &str) -> Result<Vec<UiConsumerProgress>, UiReadError> {
             Ok(Vec::new())
         }
 
-        async fn data(&self, _: u64) -> Result<axum::body::Bytes, Unreadable> {
+        async fn data(&self, _: u64) -> Result<axum::body::Bytes, UiReadError> {
             Ok("<script>".into())
         }
     }
@@ -177,7 +185,7 @@ mod tests {
     async fn page_and_data_are_served_with_strict_headers() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, Fixed, Fixed, Vec::new()));
+        tokio::spawn(serve(listener, MockUiSource, MockUiSource, Vec::new()));
         for (request, code, body) in [
             ("GET /", 200, "<!doctype html>"),
             ("GET /page.js", 200, "text/javascript"),

@@ -2,7 +2,7 @@
 
 use raftlog_health::{Impact, Observation, Situation, member};
 use raftlog_proto::v1::NodeStatus;
-use raftlog_web_ui::{Cluster, Details, Finding, Member, Operation, Source};
+use raftlog_web_ui::{UiClusterState, UiFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource};
 
 use super::{RESPONSE_TIMEOUT, consumers, operations::UiOperationReader, read_probe::ReadLatencyProbe};
 use crate::{
@@ -37,7 +37,7 @@ impl UiStateCollector {
         })
     }
 
-    async fn search(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
+    async fn search(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
         let nodes = self.nodes().await;
         // This fails if the web UI may not read operations.
         self.operations.replicators(&nodes).await?;
@@ -51,8 +51,8 @@ impl UiStateCollector {
     }
 }
 
-impl Source for UiStateCollector {
-    async fn cluster(&self) -> Cluster {
+impl UiStateSource for UiStateCollector {
+    async fn cluster(&self) -> UiClusterState {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await;
         let unreadable = replicators.as_ref().err().map(|error| format!("{error:#}"));
@@ -70,7 +70,7 @@ impl Source for UiStateCollector {
         let findings = findings
             .into_iter()
             .chain(consumers.findings())
-            .map(|finding| Finding {
+            .map(|finding| UiFinding {
                 problem: finding.problem.to_string(),
                 cause: finding.cause,
                 consequence: finding.consequence,
@@ -84,7 +84,7 @@ impl Source for UiStateCollector {
                 .flatten();
             member(node, own.unwrap_or(&node.endpoint).clone(), &health)
         });
-        Cluster {
+        UiClusterState {
             name: self.common.name.clone(),
             id: health.clusters.first().copied().map(text::id),
             unavailable,
@@ -106,7 +106,7 @@ impl Source for UiStateCollector {
         }
     }
 
-    async fn operation(&self, index: u64) -> Details {
+    async fn operation(&self, index: u64) -> UiOperationDetails {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&replicators, index).await;
@@ -117,7 +117,7 @@ impl Source for UiStateCollector {
             let listing = parking::find(&self.common, &health, vec![index], RESPONSE_TIMEOUT).await;
             location.add_listing(&listing, &health);
         }
-        Details {
+        UiOperationDetails {
             index,
             state: location.state.name().to_owned(),
             explanation: location.text,
@@ -139,12 +139,12 @@ impl Source for UiStateCollector {
         }
     }
 
-    async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
+    async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
         self.search(prefix).await
     }
 }
 
-async fn add_states(common: &CommandContext, operations: &mut [Operation], health: &Situation<'_>) {
+async fn add_states(common: &CommandContext, operations: &mut [UiOperation], health: &Situation<'_>) {
     let locations = operations
         .iter()
         .map(|operation| locate(operation.index, health, &[], None));
@@ -183,13 +183,13 @@ fn own_address<'a>(node: &'a Observation, health: &Situation<'_>) -> Option<&'a 
     Some(if is_shared { peer } else { client })
 }
 
-fn member(node: &Observation, address: String, health: &Situation<'_>) -> Member {
+fn member(node: &Observation, address: String, health: &Situation<'_>) -> UiMember {
     match &node.status {
-        Some(view) => Member {
+        Some(view) => UiMember {
             contact_milliseconds: health.last_contact(view.member_id),
             ..reachable_member(address, view)
         },
-        None => Member {
+        None => UiMember {
             address,
             error: Some(match node.hidden {
                 None => node.error().to_owned(),
@@ -197,13 +197,13 @@ fn member(node: &Observation, address: String, health: &Situation<'_>) -> Member
             }),
             hidden: node.hidden.is_some(),
             node: node.unreachable_node,
-            ..Member::default()
+            ..UiMember::default()
         },
     }
 }
 
-fn reachable_member(address: String, view: &NodeStatus) -> Member {
-    Member {
+fn reachable_member(address: String, view: &NodeStatus) -> UiMember {
+    UiMember {
         address,
         error: None,
         hidden: false,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raftlog_client::Error;
 use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Situation};
 use raftlog_proto::reason;
-use raftlog_web_ui::{Consumer, ParkedQueue};
+use raftlog_web_ui::{UiConsumer, UiParkedQueue};
 use tokio::sync::Mutex;
 
 use super::operations;
@@ -48,14 +48,14 @@ impl ConsumerStatusCache {
     }
 }
 
-pub(super) fn listed(observed: &ObservedConsumer) -> Consumer {
-    let queues = observed.parked.iter().map(|queue| ParkedQueue {
+pub(super) fn listed(observed: &ObservedConsumer) -> UiConsumer {
+    let queues = observed.parked.iter().map(|queue| UiParkedQueue {
         subject: queue.subject.clone(),
         index: queue.index,
         attempts: queue.attempts,
         error: queue.error.clone(),
     });
-    Consumer {
+    UiConsumer {
         name: observed.consumer.name.clone(),
         summary: observed.summary(),
         has_problem: !observed.findings().is_empty(),

@@ -10,7 +10,7 @@ use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_health::{Observation, member};
 use raftlog_proto::v1::LoggedOperation;
-use raftlog_web_ui::Operation;
+use raftlog_web_ui::UiOperation;
 use tokio::task::JoinSet;
 
 use super::RESPONSE_TIMEOUT;
@@ -31,7 +31,7 @@ pub(super) struct UiOperationReader {
     /// Searches go through the nodes; each other request selects its replicator.
     log: OperationLog,
     /// The latest operations of the previous response.
-    latest: Mutex<Vec<Operation>>,
+    latest: Mutex<Vec<UiOperation>>,
     /// The addresses in `--replicators`, for those that are reached by other names than the nodes know.
     given: Option<Vec<Endpoint>>,
 }
@@ -112,7 +112,7 @@ impl UiOperationReader {
 
     /// Reads the latest operations from the most advanced replicator, except for those that are known already. The newest is
     /// the first.
-    pub(super) async fn latest(&self, answering: &[ReachableReplicator]) -> Vec<Operation> {
+    pub(super) async fn latest(&self, answering: &[ReachableReplicator]) -> Vec<UiOperation> {
         let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(ReachableReplicator { endpoint, last_index }) = answering.first() else {
             // The permission to read them may have been withdrawn.
@@ -120,7 +120,7 @@ impl UiOperationReader {
         };
         let first = last_index.saturating_sub(LATEST_MAX) + 1;
         let last = *last_index;
-        let mut operations: Vec<Operation> = known
+        let mut operations: Vec<UiOperation> = known
             .into_iter()
             .filter(|operation| (first..=last).contains(&operation.index))
             .collect();
@@ -141,7 +141,7 @@ impl UiOperationReader {
     }
 
     /// Leaves out the operations that cannot be read: the replicator may have dropped some, or end meanwhile.
-    async fn read_each(&self, endpoint: &Endpoint, indexes: &[u64]) -> Vec<Operation> {
+    async fn read_each(&self, endpoint: &Endpoint, indexes: &[u64]) -> Vec<UiOperation> {
         let mut requests = JoinSet::new();
         for &index in indexes {
             let log = self.log.clone();
@@ -153,7 +153,7 @@ impl UiOperationReader {
     }
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
-    pub(super) async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
+    pub(super) async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<UiOperation>> {
         let selection = Selection::new().prefix(prefix).last(LATEST_MAX).allow_stale(true);
         let read = |from| {
             self.log
@@ -193,8 +193,8 @@ pub(super) fn rejection() -> Option<String> {
     rejection.filter(|rejection| !rejection.is_empty())
 }
 
-fn listed(operation: &LoggedOperation) -> Operation {
-    Operation {
+fn listed(operation: &LoggedOperation) -> UiOperation {
+    UiOperation {
         index: operation.index,
         term: operation.term,
         bytes: operation.data.len(),

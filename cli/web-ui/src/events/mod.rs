@@ -8,45 +8,51 @@ use std::{collections::BTreeMap, future::Future};
 use axum::body::Bytes;
 use serde::Serialize;
 
-pub use query::{Filter, HistoryQuery, SubjectsQuery};
+pub use query::{UiHistoryQuery, UiSubjectFilter, UiSubjectsQuery};
 pub(crate) use routes::router;
 
 /// Reads subjects and events. The server limits the time of each call, and the number of calls at a time.
-pub trait Events: Send + Sync + 'static {
+pub trait UiEventSource: Send + Sync + 'static {
     /// Returns a page of subjects.
-    fn subjects(&self, query: &SubjectsQuery) -> impl Future<Output = Result<Subjects, Unreadable>> + Send;
+    fn subjects(
+        &self,
+        query: &UiSubjectsQuery,
+    ) -> impl Future<Output = Result<UiSubjectPage, UiReadError>> + Send;
 
     /// Returns a page of events.
-    fn history(&self, query: &HistoryQuery) -> impl Future<Output = Result<History, Unreadable>> + Send;
+    fn history(
+        &self,
+        query: &UiHistoryQuery,
+    ) -> impl Future<Output = Result<UiHistoryPage, UiReadError>> + Send;
 
     /// Returns the consumers whose filter has this subject, by name.
     fn progress(
         &self,
         subject: &str,
-    ) -> impl Future<Output = Result<Vec<ConsumerProgress>, Unreadable>> + Send;
+    ) -> impl Future<Output = Result<Vec<UiConsumerProgress>, UiReadError>> + Send;
 
     /// Returns all data of the event with this index.
-    fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, Unreadable>> + Send;
+    fn data(&self, index: u64) -> impl Future<Output = Result<Bytes, UiReadError>> + Send;
 }
 
-/// Why there is no answer, in one line. The kind decides when the page asks again.
+/// Why a read has failed, in one line. The kind decides when the web UI retries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum UiReadError {
     /// The request cannot succeed.
     Invalid(String),
     /// The process that serves the page may not read this.
     Forbidden(String),
     /// Retention has dropped the event.
     Dropped(String),
-    /// The cluster has not answered, or has answered with another error.
+    /// The cluster has not responded, or has responded with another error.
     Failed(String),
 }
 
 /// A page of subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Subjects {
+pub struct UiSubjectPage {
     /// In byte order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<UiSubjectRow>,
     /// The value of `after` for the next page; `None` on the last page.
     pub next: Option<String>,
     /// The first index that is kept, if the list lacks subjects because earlier events were dropped.
@@ -56,7 +62,7 @@ pub struct Subjects {
 /// A row of the list of subjects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum Entry {
+pub enum UiSubjectRow {
     /// All subjects that begin with the same text up to a slash, as a directory stands for its files.
     Group {
         /// That text, with the slash.
@@ -73,9 +79,9 @@ pub enum Entry {
 
 /// A page of events. No matching event between its first and its last is left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct History {
+pub struct UiHistoryPage {
     /// The newest first.
-    pub events: Vec<Event>,
+    pub events: Vec<UiLogEvent>,
     /// The range has more events: older ones, or newer ones if the oldest were requested.
     pub has_more: bool,
     /// The index up to which the log was searched.
@@ -88,7 +94,7 @@ pub struct History {
 
 /// A committed operation, with the beginning of its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Event {
+pub struct UiLogEvent {
     /// Its index.
     pub index: u64,
     /// In RFC 3339; `None` before feature level 3.
@@ -102,17 +108,17 @@ pub struct Event {
     /// The size of all of its data.
     pub bytes: usize,
     /// The format of all of its data.
-    pub format: Format,
+    pub format: EventDataFormat,
     /// The first bytes of its data.
     pub start_base64: String,
-    /// It is a stub.
+    /// It is a tombstone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
 }
 
 /// The progress of a consumer with one subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ConsumerProgress {
+pub struct UiConsumerProgress {
     /// The name of the consumer.
     pub name: String,
     /// The name of the state in the HTTP API.
@@ -122,14 +128,14 @@ pub struct ConsumerProgress {
     /// The error that the worker has reported; empty if none is known.
     pub error: String,
     /// The reasons for which the subject waits.
-    pub causes: Vec<Cause>,
+    pub causes: Vec<UiWaitCause>,
     /// One of the causes needs somebody's attention.
     pub is_held_up: bool,
 }
 
 /// A reason for which a subject waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Cause {
+pub struct UiWaitCause {
     /// A sentence without its period. It may have text of users.
     pub text: String,
     /// The next step, with its commands between backticks.
@@ -139,7 +145,7 @@ pub struct Cause {
 /// The way in which data can be shown. Headers have no part in this, because they may be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Format {
+pub enum EventDataFormat {
     /// One valid JSON value.
     Json,
     /// Other UTF-8 without the control characters that binary formats have.
@@ -148,7 +154,7 @@ pub enum Format {
     Binary,
 }
 
-impl Format {
+impl EventDataFormat {
     /// The format of this data.
     pub fn of(data: &[u8]) -> Self {
         let is_binary = |byte: u8| byte < b' ' && !b"\t\n\r\x1b".contains(&byte);
@@ -168,15 +174,15 @@ mod tests {
     fn the_format_follows_from_the_data() {
         let deep = "[".repeat(100_000) + &"]".repeat(100_000);
         for (data, expected) in [
-            (&br#" {"a": 1e999, "a": "\ud800"} "#[..], Format::Json),
-            (deep.as_bytes(), Format::Json),
-            (b"{} {}", Format::Text),
-            ("\u{feff}{}".as_bytes(), Format::Text),
-            (b"\x1b[1m\r\n", Format::Text),
-            (b"\x08\x01", Format::Binary),
-            (b"\"\xff\"", Format::Binary),
+            (&br#" {"a": 1e999, "a": "\ud800"} "#[..], EventDataFormat::Json),
+            (deep.as_bytes(), EventDataFormat::Json),
+            (b"{} {}", EventDataFormat::Text),
+            ("\u{feff}{}".as_bytes(), EventDataFormat::Text),
+            (b"\x1b[1m\r\n", EventDataFormat::Text),
+            (b"\x08\x01", EventDataFormat::Binary),
+            (b"\"\xff\"", EventDataFormat::Binary),
         ] {
-            assert_eq!(Format::of(data), expected, "{:?}", data.get(..8));
+            assert_eq!(EventDataFormat::of(data), expected, "{:?}", data.get(..8));
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::Unreadable;
+use super::UiReadError;
 
 /// Selects a page of subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SubjectsQuery {
+pub struct UiSubjectsQuery {
     /// Only subjects that begin with this text.
     pub prefix: String,
     /// Only subjects after this text.
@@ -17,9 +17,9 @@ pub struct SubjectsQuery {
 
 /// Selects a page of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HistoryQuery {
+pub struct UiHistoryQuery {
     /// Their subjects.
-    pub filter: Filter,
+    pub filter: UiSubjectFilter,
     /// The start of the range. At least 1.
     pub from: u64,
     /// The end of the range; `None` for the end of the log.
@@ -30,7 +30,7 @@ pub struct HistoryQuery {
 
 /// The subjects of a history. Its text is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Filter {
+pub enum UiSubjectFilter {
     /// All events, also those without a subject.
     All,
     /// The subjects that begin with this text.
@@ -39,8 +39,8 @@ pub enum Filter {
     Subject(String),
 }
 
-impl SubjectsQuery {
-    pub(super) fn parse(query: &str) -> Result<Self, Unreadable> {
+impl UiSubjectsQuery {
+    pub(super) fn parse(query: &str) -> Result<Self, UiReadError> {
         Ok(Self {
             prefix: text(query, "prefix")?.unwrap_or_default(),
             after: text(query, "after")?.unwrap_or_default(),
@@ -49,12 +49,12 @@ impl SubjectsQuery {
     }
 }
 
-impl HistoryQuery {
-    pub(super) fn parse(query: &str) -> Result<Self, Unreadable> {
-        let subject = text(query, "subject")?.map(Filter::Subject);
-        let prefix = text(query, "prefix")?.map(Filter::Prefix);
+impl UiHistoryQuery {
+    pub(super) fn parse(query: &str) -> Result<Self, UiReadError> {
+        let subject = text(query, "subject")?.map(UiSubjectFilter::Subject);
+        let prefix = text(query, "prefix")?.map(UiSubjectFilter::Prefix);
         Ok(Self {
-            filter: subject.or(prefix).unwrap_or(Filter::All),
+            filter: subject.or(prefix).unwrap_or(UiSubjectFilter::All),
             from: index(query, "from")?.unwrap_or(1),
             to: index(query, "to")?,
             is_oldest: text(query, "oldest")?.is_some_and(|value| value == "true"),
@@ -63,26 +63,26 @@ impl HistoryQuery {
 }
 
 /// The subject of a request that needs one.
-pub(super) fn subject(query: &str) -> Result<String, Unreadable> {
-    text(query, "subject")?.ok_or_else(|| Unreadable::Invalid("subject is missing".to_owned()))
+pub(super) fn subject(query: &str) -> Result<String, UiReadError> {
+    text(query, "subject")?.ok_or_else(|| UiReadError::Invalid("subject is missing".to_owned()))
 }
 
 /// The value of a parameter, unless it is absent or empty.
-fn text(query: &str, name: &str) -> Result<Option<String>, Unreadable> {
+fn text(query: &str, name: &str) -> Result<Option<String>, UiReadError> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let Some((_, value)) = pairs.find(|(key, value)| *key == name && !value.is_empty()) else {
         return Ok(None);
     };
     match percent_decode_str(&value.replace('+', " ")).decode_utf8() {
         Ok(value) => Ok(Some(value.into_owned())),
-        Err(_) => Err(Unreadable::Invalid(format!("{name} is not UTF-8"))),
+        Err(_) => Err(UiReadError::Invalid(format!("{name} is not UTF-8"))),
     }
 }
 
-fn index(query: &str, name: &str) -> Result<Option<u64>, Unreadable> {
+fn index(query: &str, name: &str) -> Result<Option<u64>, UiReadError> {
     let parse = |text: String| text.parse().ok().filter(|index| *index > 0);
     let invalid = || {
-        Unreadable::Invalid(format!(
+        UiReadError::Invalid(format!(
             "{name} is not an index, which is a whole number from 1 on"
         ))
     };
@@ -97,18 +97,21 @@ mod tests {
 
     #[test]
     fn parameters_are_decoded_or_refused() {
-        let expected = HistoryQuery {
-            filter: Filter::Subject("a b+&=/ä".to_owned()),
+        let expected = UiHistoryQuery {
+            filter: UiSubjectFilter::Subject("a b+&=/ä".to_owned()),
             from: 1,
             to: Some(7),
             is_oldest: true,
         };
         let query = "prefix=a&subject=a+b%2B%26=/%C3%A4&from=&to=7&oldest=true";
-        assert_eq!(HistoryQuery::parse(query), Ok(expected));
-        assert_eq!(HistoryQuery::parse("subject=").unwrap().filter, Filter::All);
+        assert_eq!(UiHistoryQuery::parse(query), Ok(expected));
+        assert_eq!(
+            UiHistoryQuery::parse("subject=").unwrap().filter,
+            UiSubjectFilter::All
+        );
         for query in ["prefix=%FF", "from=0", "from=-1", "from=18446744073709551616"] {
-            assert!(HistoryQuery::parse(query).is_err(), "{query}");
-            assert!(SubjectsQuery::parse(query).is_err(), "{query}");
+            assert!(UiHistoryQuery::parse(query).is_err(), "{query}");
+            assert!(UiSubjectsQuery::parse(query).is_err(), "{query}");
         }
     }
 }

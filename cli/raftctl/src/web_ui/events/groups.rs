@@ -2,7 +2,7 @@
 
 use raftlog_client::ListedSubject;
 use raftlog_proto::SUBJECT_BYTES_MAX;
-use raftlog_web_ui::events::{Entry, Subjects};
+use raftlog_web_ui::events::{UiSubjectPage, UiSubjectRow};
 
 use crate::attributes;
 
@@ -12,7 +12,7 @@ pub(super) const ENTRIES_MAX: usize = 50;
 /// A page that is being filled with subjects in byte order.
 pub(super) struct SubjectPageBuilder<'a> {
     prefix: &'a str,
-    entries: Vec<Entry>,
+    entries: Vec<UiSubjectRow>,
     /// Every subject up to this text has an entry, in this page or an earlier one. It only increases.
     after: String,
 }
@@ -41,8 +41,8 @@ impl<'a> SubjectPageBuilder<'a> {
             .unwrap_or_default();
         let passed = end.max(listed.subject.clone());
         let entry = match group.map(str::to_owned) {
-            Some(prefix) => Entry::Group { prefix },
-            None => Entry::Subject {
+            Some(prefix) => UiSubjectRow::Group { prefix },
+            None => UiSubjectRow::Subject {
                 subject: listed.subject,
                 time: attributes::time(listed.time_micros),
             },
@@ -64,16 +64,16 @@ impl<'a> SubjectPageBuilder<'a> {
         }
     }
 
-    pub(super) fn page(self) -> Subjects {
-        Subjects {
+    pub(super) fn page(self) -> UiSubjectPage {
+        UiSubjectPage {
             entries: self.entries,
             next: Some(self.after),
             kept_from: None,
         }
     }
 
-    pub(super) fn last_page(self) -> Subjects {
-        Subjects {
+    pub(super) fn last_page(self) -> UiSubjectPage {
+        UiSubjectPage {
             next: None,
             ..self.page()
         }
@@ -110,8 +110,8 @@ mod tests {
                 assert!(add(&mut groups, subject));
             }
             let names = groups.page().entries.into_iter().map(|entry| match entry {
-                Entry::Group { prefix } => format!("[{prefix}]"),
-                Entry::Subject { subject, .. } => subject,
+                UiSubjectRow::Group { prefix } => format!("[{prefix}]"),
+                UiSubjectRow::Subject { subject, .. } => subject,
             });
             assert_eq!(names.collect::<Vec<_>>().join(" "), expected);
         }

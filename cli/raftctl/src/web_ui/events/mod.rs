@@ -11,8 +11,8 @@ use raftlog_client::{Client, Error, LoggedOperation, OperationLog, Options, Sele
 use raftlog_health::ObservedConsumer;
 use raftlog_proto::reason;
 use raftlog_web_ui::events::{
-    Cause, ConsumerProgress, Event, Events, Filter, Format, History, HistoryQuery, Subjects, SubjectsQuery,
-    Unreadable,
+    EventDataFormat, UiConsumerProgress, UiEventSource, UiHistoryPage, UiHistoryQuery, UiLogEvent,
+    UiReadError, UiSubjectFilter, UiSubjectPage, UiSubjectsQuery, UiWaitCause,
 };
 
 use super::operations;
@@ -54,7 +54,7 @@ impl UiEventReader {
         })
     }
 
-    async fn list(&self, query: &SubjectsQuery, from: u64) -> Result<Subjects, Error> {
+    async fn list(&self, query: &UiSubjectsQuery, from: u64) -> Result<UiSubjectPage, Error> {
         let mut groups = SubjectPageBuilder::new(&query.prefix, &query.after);
         let mut request = SubjectQuery::new().prefix(&query.prefix).from_index(from);
         // A large group takes one call.
@@ -74,22 +74,22 @@ impl UiEventReader {
 
     async fn read(
         &self,
-        query: &HistoryQuery,
+        query: &UiHistoryQuery,
         from: u64,
         freshness: UiReadConsistency,
-    ) -> Result<History, Error> {
+    ) -> Result<UiHistoryPage, Error> {
         let is_stale = freshness == UiReadConsistency::Stale;
-        let mut history = History {
+        let mut history = UiHistoryPage {
             is_stale,
-            ..History::default()
+            ..UiHistoryPage::default()
         };
         if query.to.is_some_and(|to| to < from) {
             return Ok(history);
         }
         let selection = match &query.filter {
-            Filter::All => Selection::new(),
-            Filter::Prefix(prefix) => Selection::new().prefix(prefix),
-            Filter::Subject(subject) => Selection::new().subject(subject),
+            UiSubjectFilter::All => Selection::new(),
+            UiSubjectFilter::Prefix(prefix) => Selection::new().prefix(prefix),
+            UiSubjectFilter::Subject(subject) => Selection::new().subject(subject),
         };
         let selection = selection.from_index(from).to_index(query.to.unwrap_or(0));
         // One extra event shows whether there is another page.
@@ -123,21 +123,21 @@ enum UiReadConsistency {
     Stale,
 }
 
-impl Events for UiEventReader {
-    async fn subjects(&self, query: &SubjectsQuery) -> Result<Subjects, Unreadable> {
+impl UiEventSource for UiEventReader {
+    async fn subjects(&self, query: &UiSubjectsQuery) -> Result<UiSubjectPage, UiReadError> {
         admit(&[&query.prefix, &query.after])?;
         let list = read_retained(query.from, |from| self.list(query, from));
         let (subjects, kept_from) = list.await.map_err(read_error)?;
-        Ok(Subjects {
+        Ok(UiSubjectPage {
             kept_from,
             ..subjects
         })
     }
 
-    async fn history(&self, query: &HistoryQuery) -> Result<History, Unreadable> {
+    async fn history(&self, query: &UiHistoryQuery) -> Result<UiHistoryPage, UiReadError> {
         match &query.filter {
-            Filter::All => admit(&[])?,
-            Filter::Prefix(text) | Filter::Subject(text) => admit(&[text])?,
+            UiSubjectFilter::All => admit(&[])?,
+            UiSubjectFilter::Prefix(text) | UiSubjectFilter::Subject(text) => admit(&[text])?,
         }
         let read = |freshness| read_retained(query.from, move |from| self.read(query, from, freshness));
         let response = match read(UiReadConsistency::Linearizable).await {
@@ -146,17 +146,17 @@ impl Events for UiEventReader {
             response => response,
         };
         let (history, kept_from) = response.map_err(read_error)?;
-        Ok(History { kept_from, ..history })
+        Ok(UiHistoryPage { kept_from, ..history })
     }
 
-    async fn progress(&self, subject: &str) -> Result<Vec<ConsumerProgress>, Unreadable> {
+    async fn progress(&self, subject: &str) -> Result<Vec<UiConsumerProgress>, UiReadError> {
         admit(&[subject])?;
         let listed = consumers::list(&self.client, ConsumerSelection::OfSubject(subject)).await;
         let all = listed.map_err(read_error)?;
         Ok(all.iter().map(|observed| progress(observed, subject)).collect())
     }
 
-    async fn data(&self, index: u64) -> Result<Bytes, Unreadable> {
+    async fn data(&self, index: u64) -> Result<Bytes, UiReadError> {
         admit(&[])?;
         let read = |freshness| {
             self.log
@@ -169,41 +169,41 @@ impl Events for UiEventReader {
             response => response,
         };
         let operation = read.map_err(read_error)?.operations.pop();
-        let absent = || Unreadable::Invalid(format!("event {index} is not committed yet"));
+        let absent = || UiReadError::Invalid(format!("event {index} is not committed yet"));
         operation.map(|operation| operation.data).ok_or_else(absent)
     }
 }
 
 /// Rejects a request for these subjects or prefixes that the cluster would reject.
-fn admit(texts: &[&str]) -> Result<(), Unreadable> {
+fn admit(texts: &[&str]) -> Result<(), UiReadError> {
     if let Some(rejection) = operations::rejection() {
-        return Err(Unreadable::Forbidden(rejection));
+        return Err(UiReadError::Forbidden(rejection));
     }
     let checked = texts.iter().try_for_each(|text| check_subject(text));
-    checked.map_err(|invalid| Unreadable::Invalid(invalid.to_string()))
+    checked.map_err(|invalid| UiReadError::Invalid(invalid.to_string()))
 }
 
-fn read_error(error: Error) -> Unreadable {
+fn read_error(error: Error) -> UiReadError {
     match error {
         Error::Refused { reason, message }
             if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) =>
         {
-            Unreadable::Forbidden(message)
+            UiReadError::Forbidden(message)
         }
         Error::NoLongerHeld { first_index, .. } => {
-            Unreadable::Dropped(format!("the events before index {first_index} were dropped"))
+            UiReadError::Dropped(format!("the events before index {first_index} were dropped"))
         }
-        error => Unreadable::Failed(error.to_string()),
+        error => UiReadError::Failed(error.to_string()),
     }
 }
 
-fn event(operation: LoggedOperation) -> Event {
+fn event(operation: LoggedOperation) -> UiLogEvent {
     let data = &operation.data;
-    Event {
+    UiLogEvent {
         index: operation.index,
         time: attributes::time(operation.time_micros),
         bytes: data.len(),
-        format: Format::of(data),
+        format: EventDataFormat::of(data),
         start_base64: BASE64_STANDARD.encode(data.get(..START_BYTES_MAX).unwrap_or(data)),
         subject: operation.subject,
         submitter: operation.submitter,
@@ -212,14 +212,14 @@ fn event(operation: LoggedOperation) -> Event {
     }
 }
 
-fn progress(observed: &ObservedConsumer, subject: &str) -> ConsumerProgress {
+fn progress(observed: &ObservedConsumer, subject: &str) -> UiConsumerProgress {
     let progress = SubjectProgressReport::of(observed, subject);
     let is_held_up = progress.problem().is_some();
-    let causes = progress.causes.into_iter().map(|cause| Cause {
+    let causes = progress.causes.into_iter().map(|cause| UiWaitCause {
         text: cause.text,
         next: cause.next,
     });
-    ConsumerProgress {
+    UiConsumerProgress {
         name: observed.consumer.name.clone(),
         state: progress.state,
         summary: progress.summary,
