@@ -1,4 +1,4 @@
-//! Log lines and metrics of refused calls, and of calls that administer the cluster.
+//! Log lines and metrics of rejected calls, and of calls that administer the cluster.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
@@ -12,59 +12,62 @@ use raftlog_process::clock;
 use raftlog_time::bucket::Bucket;
 use tonic::Status;
 
-use crate::identity::Identity;
+use crate::identity::CallerIdentity;
 
 /// Whether a command was allowed to end running leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Force {
+pub enum ForceFlag {
     /// The request had `force`.
     Used,
-    /// It had not, or its method has no such field.
+    /// The request did not have `force`, or its method has no such field.
     Unused,
 }
 
-/// At most this many refused calls are logged in a row, and per second. The metric counts all.
+/// At most this many rejected calls are logged in a row, and per second. The metric counts all.
 const LINES_PER_SECOND: u32 = 10;
 
-/// Label `code`: the gRPC code of the refusal.
+/// Label `code`: the gRPC code of the rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Refused {
+struct RejectionCodeLabel {
     code: &'static str,
 }
 
-pub(crate) struct Audit {
-    metrics: Metrics,
+pub(crate) struct AuditLog {
+    metrics: AuditMetrics,
     lines: Mutex<Bucket>,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct AuditMetrics {
         /// Calls refused because of the client's identity or its permissions, by gRPC code
-        refused: Family<Refused, Counter> = "raftlog_access_refused",
+        refused: Family<RejectionCodeLabel, Counter> = "raftlog_access_refused",
     }
 }
 
-impl Default for Audit {
+impl Default for AuditLog {
     fn default() -> Self {
         Self {
-            metrics: Metrics::default(),
+            metrics: AuditMetrics::default(),
             lines: Mutex::new(Bucket::new(LINES_PER_SECOND, LINES_PER_SECOND)),
         }
     }
 }
 
-impl Audit {
+impl AuditLog {
     pub(crate) fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
     }
 
-    pub(crate) fn refused(&self, method: &str, from: Option<SocketAddr>, status: &Status) {
+    pub(crate) fn rejected(&self, method: &str, from: Option<SocketAddr>, status: &Status) {
         let code = match status.code() {
             tonic::Code::PermissionDenied => "PERMISSION_DENIED",
             tonic::Code::Unavailable => "UNAVAILABLE",
             _ => "UNAUTHENTICATED",
         };
-        self.metrics.refused.get_or_create(&Refused { code }).inc();
+        self.metrics
+            .refused
+            .get_or_create(&RejectionCodeLabel { code })
+            .inc();
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if lines.take(clock::now()) {
             tracing::warn!(
@@ -77,17 +80,17 @@ impl Audit {
     }
 
     /// Like [`Self::refused`], for a client whose identity is known.
-    pub(crate) fn refused_client(
+    pub(crate) fn rejected_client(
         &self,
         what: &str,
-        identity: &Identity,
+        identity: &CallerIdentity,
         from: Option<SocketAddr>,
         status: &Status,
     ) {
-        self.refused(&format!("{what} of {identity}"), from, status);
+        self.rejected(&format!("{what} of {identity}"), from, status);
     }
 
-    /// Takes a call while every client may do everything. Logs changes of the members, the leader, the feature level, history and execution.
+    /// Audits a call while access control is off. Logs changes of the members, the leader, the feature level, history and execution.
     pub(crate) fn unguarded<B>(request: &http::Request<B>) {
         let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
         if let Some(
@@ -96,25 +99,25 @@ impl Audit {
         ) = method
         {
             let from = Caller::of(request.extensions()).and_then(Caller::address);
-            Self::admitted(method, from, &Identity::Anonymous);
+            Self::admitted(method, from, &CallerIdentity::Anonymous);
         }
     }
 
-    /// A call that administers the cluster.
-    pub(crate) fn admitted(method: &str, from: Option<SocketAddr>, identity: &Identity) {
+    /// Writes the audit line for an authorized call that administers the cluster.
+    pub(crate) fn admitted(method: &str, from: Option<SocketAddr>, identity: &CallerIdentity) {
         tracing::info!(method, from = address(from), %identity, "Audit: {method} from {} by {identity}", address(from));
     }
 
-    /// Like [`Audit::admitted`], for a command about a consumer.
+    /// Like [`AuditLog::admitted`], for a command about a consumer.
     pub(crate) fn command(
         method: &str,
         target: Option<&str>,
-        force: Force,
+        force: ForceFlag,
         from: Option<SocketAddr>,
-        identity: &Identity,
+        identity: &CallerIdentity,
     ) {
         let from = address(from);
-        let force = (force == Force::Used).then_some(true);
+        let force = (force == ForceFlag::Used).then_some(true);
         let details = target.into_iter().chain(force.and(Some("with force")));
         let details: String = details.flat_map(|detail| [", ", detail]).collect();
         tracing::info!(method, from, %identity, force, "Audit: {method} from {from} by {identity}{details}");
@@ -123,7 +126,12 @@ impl Audit {
 
 /// Writes the audit line for an erasure. `selection` is its JSON, and has to be safe for a terminal. `index` is absent if the outcome is
 /// unknown.
-pub fn audit_erasure(index: Option<u64>, selection: &str, identity: &Identity, from: Option<SocketAddr>) {
+pub fn audit_erasure(
+    index: Option<u64>,
+    selection: &str,
+    identity: &CallerIdentity,
+    from: Option<SocketAddr>,
+) {
     let from = address(from);
     let outcome = index.map_or_else(
         || "with an unknown outcome".to_owned(),

@@ -10,34 +10,34 @@ use raftlog_time::UnixMicros;
 use raftlog_tls::{Modes, Presented};
 
 use crate::forwarded::{self, FORWARDED_BY};
-use crate::identity::{Identity, Unidentified};
-use crate::limits::Limits;
+use crate::identity::{AuthenticationError, CallerIdentity};
+use crate::limits::PrefixAccessLimits;
 use crate::method::name;
-use crate::reader::Reader;
-use crate::table::{self, Gets};
+use crate::reader::ReadAuthorizer;
+use crate::table::{self, LimitedClientAccess};
 use crate::token::VerifiedToken;
 
-/// A call, as far as its permission depends on it.
-pub(crate) struct Call {
+/// The properties of a call that its authorization depends on.
+pub(crate) struct CallAuthContext {
     pub(crate) path: String,
     caller: Option<Caller>,
-    /// Another node forwards the call, or so it says.
+    /// The call claims to be forwarded by another node.
     pub(crate) is_forwarded: bool,
     /// The client's identity, as the forwarding node reports it.
-    forwarded: Option<Identity>,
+    forwarded: Option<CallerIdentity>,
     /// The token with which the call was admitted.
     pub(crate) by_token: Option<VerifiedToken>,
     /// The call has a token. It may be for a proxy.
     has_token: bool,
-    /// The request of the HTTP API that stands for the call.
+    /// The method and URI of the request, if the call came through the HTTP API.
     route: Option<(Method, Uri)>,
     /// The limits with which the call was admitted.
-    pub(crate) limits: Option<Arc<Limits>>,
+    pub(crate) limits: Option<Arc<PrefixAccessLimits>>,
     /// Present once a call of `OperationLog` is admitted.
-    pub(crate) reader: Option<Reader>,
+    pub(crate) reader: Option<ReadAuthorizer>,
 }
 
-impl Call {
+impl CallAuthContext {
     pub(crate) fn new(path: &str, headers: &HeaderMap, caller: Option<Caller>) -> Self {
         Self {
             path: path.to_owned(),
@@ -52,7 +52,7 @@ impl Call {
         }
     }
 
-    /// A call by the HTTP API. No member uses that to forward, so the headers for that mean nothing.
+    /// A call through the HTTP API. Members never forward that way, so the forwarding headers are ignored.
     pub(crate) fn direct(path: &str, request: &Parts, caller: Option<Caller>) -> Self {
         Self {
             is_forwarded: false,
@@ -63,9 +63,9 @@ impl Call {
     }
 
     /// The access that the call gives a limited client.
-    pub(crate) fn gets(&self) -> Gets {
+    pub(crate) fn limited_access(&self) -> LimitedClientAccess {
         let route = self.route.as_ref();
-        table::gets(
+        table::limited_access(
             &self.path,
             route.map(|(method, uri)| (method.as_str(), uri.path())),
         )
@@ -124,32 +124,32 @@ impl Call {
     }
 
     /// Checks that a member has made the call.
-    pub(crate) fn member(&self, modes: Modes) -> Result<Identity, Unidentified> {
+    pub(crate) fn member(&self, modes: Modes) -> Result<CallerIdentity, AuthenticationError> {
         let method = || self.method().to_owned();
         match self.channel() {
             // The permissions of a unix socket protect it.
-            None => Ok(Identity::Member),
-            Some(Channel::Plaintext) if modes.peers.accepts_plaintext() => Ok(Identity::Member),
-            Some(Channel::Plaintext) => Err(Unidentified::MemberWithoutTls { method: method() }),
+            None => Ok(CallerIdentity::Member),
+            Some(Channel::Plaintext) if modes.peers.accepts_plaintext() => Ok(CallerIdentity::Member),
+            Some(Channel::Plaintext) => Err(AuthenticationError::MemberWithoutTls { method: method() }),
             Some(Channel::Tls(presented)) => match &*presented {
-                Presented::Member => Ok(Identity::Member),
-                Presented::Rejected(why) => Err(Unidentified::MemberRejected {
+                Presented::Member => Ok(CallerIdentity::Member),
+                Presented::Rejected(why) => Err(AuthenticationError::MemberRejected {
                     method: method(),
                     why: why.clone(),
                 }),
-                _ => Err(Unidentified::NoMember { method: method() }),
+                _ => Err(AuthenticationError::NoMember { method: method() }),
             },
         }
     }
 
     /// The identity of the client that has made the call.
-    pub(crate) fn client(&self, modes: Modes) -> Result<Identity, Unidentified> {
+    pub(crate) fn client(&self, modes: Modes) -> Result<CallerIdentity, AuthenticationError> {
         let Some(channel) = self.channel() else {
-            return Ok(Identity::Member);
+            return Ok(CallerIdentity::Member);
         };
         let is_member = matches!(&channel, Channel::Tls(presented) if **presented == Presented::Member);
         if self.forwarded.is_some() && !is_member {
-            return Err(Unidentified::Impersonation);
+            return Err(AuthenticationError::Impersonation);
         }
         let presented = match channel {
             // Members of the first released version forward requests without TLS.
@@ -157,21 +157,21 @@ impl Call {
                 if modes.clients.accepts_plaintext()
                     || self.is_forwarded && modes.peers.accepts_plaintext() =>
             {
-                return Ok(Identity::Anonymous);
+                return Ok(CallerIdentity::Anonymous);
             }
-            Channel::Plaintext => return Err(Unidentified::ClientWithoutTls),
+            Channel::Plaintext => return Err(AuthenticationError::ClientWithoutTls),
             Channel::Tls(presented) => presented,
         };
         match (&*presented, &self.by_token) {
             (Presented::Member, _) => Ok(match &self.forwarded {
                 Some(identity) => identity.clone(),
-                None if self.is_forwarded => Identity::Anonymous,
-                None => Identity::Member,
+                None if self.is_forwarded => CallerIdentity::Anonymous,
+                None => CallerIdentity::Member,
             }),
-            (Presented::Rejected(why), _) => Err(Unidentified::ClientRejected(why.clone())),
+            (Presented::Rejected(why), _) => Err(AuthenticationError::ClientRejected(why.clone())),
             (_, Some(token)) => Ok(token.identity.clone()),
-            (Presented::Client(names), None) => Identity::of_certificate(names),
-            (Presented::Nothing, None) => Ok(Identity::Anonymous),
+            (Presented::Client(names), None) => CallerIdentity::of_certificate(names),
+            (Presented::Nothing, None) => Ok(CallerIdentity::Anonymous),
         }
     }
 }

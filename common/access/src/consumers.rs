@@ -6,19 +6,19 @@ use std::net::SocketAddr;
 use raftlog_proto::v1::{ConsumerCaller, PullResponse};
 use tonic::Status;
 
-use crate::audit::{Audit, Force};
-use crate::guard::Guard;
-use crate::identity::Identity;
-use crate::refusals::forbidden;
+use crate::audit::{AuditLog, ForceFlag};
+use crate::guard::AccessGuard;
+use crate::identity::CallerIdentity;
+use crate::rejections::forbidden;
 use crate::rules::{Permission, TO_CONSUME, certificate_names};
 
-impl Guard {
+impl AccessGuard {
     /// The permissions that the rules in force give a client. Without rules, every client is `admin`.
-    pub fn consumer_caller(&self, identity: &Identity) -> ConsumerCaller {
+    pub fn consumer_caller(&self, identity: &CallerIdentity) -> ConsumerCaller {
         let granted = self.granted(identity);
         let permissions = granted.unlimited;
         let namespace = match identity {
-            Identity::ServiceAccount(account) => account.split('/').next(),
+            CallerIdentity::ServiceAccount(account) => account.split('/').next(),
             _ => None,
         };
         ConsumerCaller {
@@ -33,10 +33,10 @@ impl Guard {
         }
     }
 
-    /// The refusal of a consumer whose filter has these subjects and prefixes outside the client's. Without any, it has no filter.
+    /// The rejection of a consumer whose filter has these subjects and prefixes outside the client's. Without any, it has no filter.
     pub fn outside_prefixes<'a>(
         &self,
-        identity: &Identity,
+        identity: &CallerIdentity,
         outside: impl Iterator<Item = &'a str>,
     ) -> Status {
         // A rule names a group of subjects, so each text ends at its last slash.
@@ -50,8 +50,8 @@ impl Guard {
         ))
     }
 
-    /// Checks leases on their way to a client, by the rules of this moment and of this node. A limited client gets no hashes.
-    pub fn check_leases(&self, identity: &Identity, pulled: &mut PullResponse) -> Result<(), Status> {
+    /// Checks pulled leases against this node's current rules, before they are sent to the client. A limited client gets no hashes.
+    pub fn check_leases(&self, identity: &CallerIdentity, pulled: &mut PullResponse) -> Result<(), Status> {
         if !self.hides_operations_from(Some(identity)) {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl Guard {
                 .iter()
                 .all(|it| granted.covers(*it, &operation.subject))
             {
-                // It proposes no rule, which would show the subject.
+                // The error proposes no rule, because that would reveal the subject.
                 return Err(forbidden(&format!(
                     "a lease has a subject that {identity} may not consume and read at this node: give all nodes the same access rules, and \
                      pull again"
@@ -73,8 +73,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Waits until the rules allow the client something else than `known`.
-    pub async fn consumer_caller_changed(&self, identity: &Identity, known: &ConsumerCaller) {
+    /// Waits until the client's permissions differ from `known`.
+    pub async fn consumer_caller_changed(&self, identity: &CallerIdentity, known: &ConsumerCaller) {
         if !self.is_active() {
             return std::future::pending().await;
         }
@@ -91,10 +91,10 @@ pub fn audit_consumer(
     method: &str,
     name: &str,
     target: Option<&str>,
-    force: Force,
-    identity: &Identity,
+    force: ForceFlag,
+    identity: &CallerIdentity,
     from: Option<SocketAddr>,
 ) {
     let method = format!("{method} of {name}");
-    Audit::command(&method, target, force, from, identity);
+    AuditLog::command(&method, target, force, from, identity);
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::identity::Identity;
+use crate::identity::CallerIdentity;
 
 /// Marks a request that another node forwards.
 pub(crate) const FORWARDED_BY: &str = "raftlog-forwarded-by";
@@ -13,14 +13,14 @@ pub(crate) const FORWARDED_BY: &str = "raftlog-forwarded-by";
 const KEY: &str = "raftlog-identity-bin";
 
 /// Adds the client's identity to a request for the leader.
-pub fn add_identity(metadata: &mut MetadataMap, identity: &Identity) {
+pub fn add_identity(metadata: &mut MetadataMap, identity: &CallerIdentity) {
     if let Ok(json) = serde_json::to_vec(identity) {
         metadata.insert_bin(KEY, MetadataValue::from_bytes(&json));
     }
 }
 
 /// The identity in a forwarded request, if it contains any. An identity that cannot be read counts as anonymous.
-pub(crate) fn identity(headers: &HeaderMap) -> Option<Identity> {
+pub(crate) fn identity(headers: &HeaderMap) -> Option<CallerIdentity> {
     let value = headers.get(KEY)?;
     // gRPC sends binary metadata as Base64 without padding, and accepts both forms.
     let encoded = value
@@ -30,7 +30,7 @@ pub(crate) fn identity(headers: &HeaderMap) -> Option<Identity> {
         .next();
     let bytes = encoded.and_then(|encoded| STANDARD_NO_PAD.decode(encoded).ok());
     let identity = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    Some(identity.unwrap_or(Identity::Anonymous))
+    Some(identity.unwrap_or(CallerIdentity::Anonymous))
 }
 
 #[cfg(test)]
@@ -40,9 +40,9 @@ mod tests {
     #[test]
     fn identity_arrives_as_it_was_sent() {
         for sent in [
-            Identity::Anonymous,
-            Identity::ServiceAccount("shop/checkout".to_owned()),
-            Identity::Certificate {
+            CallerIdentity::Anonymous,
+            CallerIdentity::ServiceAccount("shop/checkout".to_owned()),
+            CallerIdentity::Certificate {
                 common_name: Some("é\n".to_owned()),
                 dns_names: vec!["a.example".to_owned()],
                 uris: Vec::new(),
@@ -57,6 +57,6 @@ mod tests {
             http::HeaderName::from_static(KEY),
             http::HeaderValue::from_static("x"),
         )]);
-        assert_eq!(identity(&forged), Some(Identity::Anonymous));
+        assert_eq!(identity(&forged), Some(CallerIdentity::Anonymous));
     }
 }

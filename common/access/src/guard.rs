@@ -1,4 +1,4 @@
-//! Decides about every call of a port.
+//! Authenticates and authorizes every call on a port.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,20 +19,22 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Status};
 
-use crate::audit::Audit;
-use crate::call::{Call, bearer_token};
-use crate::identity::Identity;
-use crate::limits::Limits;
-use crate::method::{Needs, is_read, needs};
-use crate::reader::Reader;
-use crate::refusals::{expired, forbidden, unauthenticated};
-use crate::rules::{AccessFile, Denied, Granted, InvalidRules, Permission, Rules, TokenSettings};
+use crate::audit::AuditLog;
+use crate::call::{CallAuthContext, bearer_token};
+use crate::identity::CallerIdentity;
+use crate::limits::PrefixAccessLimits;
+use crate::method::{RequiredAccess, is_read, required_access};
+use crate::reader::ReadAuthorizer;
+use crate::rejections::{expired, forbidden, unauthenticated};
+use crate::rules::{
+    AccessFile, AccessFileError, AccessRejection, AccessRules, GrantedPermissions, Permission, TokenSettings,
+};
 use crate::session_owners::SessionOwners;
-use crate::table::Gets;
-use crate::token::{KeySource, Refusal, VerifiedToken};
+use crate::table::LimitedClientAccess;
+use crate::token::{IssuerKeySource, TokenRejection, VerifiedToken};
 
 /// How often files are looked at. A change is in force within 10 s.
-const INTERVAL: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum size of the access file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of warnings about one version of the access file.
@@ -52,13 +54,13 @@ pub struct AccessFiles {
 
 /// Why the files cannot be put in force, in one line for the user.
 #[derive(Debug, thiserror::Error)]
-pub enum LoadError {
+pub enum AccessLoadError {
     /// The access file cannot be read.
     #[error("cannot read the access rules in {path}: {1}", path = shown_path(.0))]
     Unreadable(PathBuf, io::Error),
     /// The access file has a mistake.
     #[error("the access rules in {0} are invalid: {1}")]
-    Invalid(PathBuf, InvalidRules),
+    Invalid(PathBuf, AccessFileError),
     /// Certificates or keys cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -66,8 +68,8 @@ pub enum LoadError {
 
 /// The rules that are in force.
 #[derive(Debug, Default)]
-struct Access {
-    rules: Option<Rules>,
+struct AccessPolicy {
+    rules: Option<AccessRules>,
     tokens: Option<TokenSettings>,
     /// The TLS mode for members, if the access file sets it.
     peers_mode: Option<Mode>,
@@ -77,7 +79,7 @@ struct Access {
     sha256: Option<String>,
 }
 
-impl Access {
+impl AccessPolicy {
     /// Whether tokens for this audience are accepted.
     fn accepts_tokens_for(&self, audience: &str) -> bool {
         let tokens = self.tokens.as_ref();
@@ -85,25 +87,25 @@ impl Access {
     }
 }
 
-/// Decides about every call, by the access file and the TLS settings. Clones share the rules.
+/// Authenticates and authorizes every call, using the access file and the TLS settings. Clones share the rules.
 #[derive(Clone)]
-pub struct Guard {
-    shared: Arc<Shared>,
+pub struct AccessGuard {
+    shared: Arc<AccessGuardInner>,
 }
 
-struct Shared {
+struct AccessGuardInner {
     security: Security,
     files: AccessFiles,
-    access: watch::Sender<Arc<Access>>,
+    access: watch::Sender<Arc<AccessPolicy>>,
     changes: Mutex<Changes>,
-    keys: KeySource,
+    keys: IssuerKeySource,
     session_owners: SessionOwners,
-    audit: Arc<Audit>,
-    metrics: Metrics,
+    audit: Arc<AuditLog>,
+    metrics: AccessGuardMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct AccessGuardMetrics {
         /// 1 if access rules are in force; 0 if every client may do everything
         has_rules: Gauge = "raftlog_access_rules",
     }
@@ -111,33 +113,33 @@ raftlog_metrics::declare! {
 
 /// The changed files that are not in force yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Due {
+struct PendingReloads {
     rules: bool,
     certificates: bool,
 }
 
-/// Notices other rules and TLS settings.
+/// Detects changes of the rules and of the TLS settings.
 #[derive(Clone)]
-pub(crate) struct Changed {
-    access: watch::Receiver<Arc<Access>>,
+pub(crate) struct AccessChangeWatcher {
+    access: watch::Receiver<Arc<AccessPolicy>>,
     settings: Arc<Settings>,
 }
 
-impl Guard {
+impl AccessGuard {
     /// Reads all files.
-    pub fn open(security: Security, files: AccessFiles) -> Result<Self, LoadError> {
+    pub fn open(security: Security, files: AccessFiles) -> Result<Self, AccessLoadError> {
         // A change during the first read is noticed later.
         let changes = Changes::new(security.paths().into_iter().chain(files.rules.clone()));
         let guard = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(AccessGuardInner {
                 security,
                 access: watch::Sender::new(Arc::default()),
                 changes: Mutex::new(changes),
-                keys: KeySource::new(files.token_keys.clone()),
+                keys: IssuerKeySource::new(files.token_keys.clone()),
                 files,
                 session_owners: SessionOwners::default(),
                 audit: Arc::default(),
-                metrics: Metrics::default(),
+                metrics: AccessGuardMetrics::default(),
             }),
         };
         guard.load_rules()?;
@@ -199,45 +201,45 @@ impl Guard {
     }
 
     /// The permissions of a client under the rules in force.
-    pub(crate) fn granted(&self, identity: &Identity) -> Granted {
+    pub(crate) fn granted(&self, identity: &CallerIdentity) -> GrantedPermissions {
         let access = self.shared.access.borrow();
         let rules = access.rules.as_ref();
-        rules.map_or(Granted::ALL, |rules| rules.granted(identity))
+        rules.map_or(GrantedPermissions::ALL, |rules| rules.granted(identity))
     }
 
-    /// See [`Rules::names_to_consume`].
-    pub(crate) fn names_to_consume(&self, identity: &Identity) -> Vec<String> {
+    /// See [`AccessRules::names_to_consume`].
+    pub(crate) fn names_to_consume(&self, identity: &CallerIdentity) -> Vec<String> {
         let access = self.shared.access.borrow();
         let rules = access.rules.as_ref();
         rules.map_or_else(Vec::new, |rules| rules.names_to_consume(identity))
     }
 
     /// Whether some rules have prefixes, and this client may not read the whole log. `None` stands for an anonymous client.
-    pub fn hides_operations_from(&self, identity: Option<&Identity>) -> bool {
+    pub fn hides_operations_from(&self, identity: Option<&CallerIdentity>) -> bool {
         let access = self.shared.access.borrow();
-        let identity = identity.unwrap_or(&Identity::Anonymous);
+        let identity = identity.unwrap_or(&CallerIdentity::Anonymous);
         let rules = access.rules.as_ref();
         rules.is_some_and(|rules| rules.have_prefixes() && !rules.of(identity).include(Permission::Read))
     }
 
-    /// Writes the audit line for a client that was refused a subject, or the session or the consumer of another client.
-    pub fn refused(&self, what: &str, identity: &Identity, from: Option<SocketAddr>, status: &Status) {
-        self.shared.audit.refused_client(what, identity, from, status);
+    /// Writes the audit line for a client that was denied access to a subject, or to another client's session or consumer.
+    pub fn rejected(&self, what: &str, identity: &CallerIdentity, from: Option<SocketAddr>, status: &Status) {
+        self.shared.audit.rejected_client(what, identity, from, status);
     }
 
-    /// Whether any call can be refused, now or later.
+    /// Whether any call can be rejected, now or later.
     pub(crate) fn is_active(&self) -> bool {
         self.shared.files.rules.is_some() || self.shared.security.may_use_tls()
     }
 
     /// Reads the access file.
-    fn load_rules(&self) -> Result<(), LoadError> {
-        let Shared { files, access, .. } = &*self.shared;
+    fn load_rules(&self) -> Result<(), AccessLoadError> {
+        let AccessGuardInner { files, access, .. } = &*self.shared;
         let mut sha256 = None;
         let (file, rules) = match &files.rules {
             None => (AccessFile::default(), None),
             Some(path) => {
-                let wrong = |why| LoadError::Invalid(path.clone(), why);
+                let wrong = |why| AccessLoadError::Invalid(path.clone(), why);
                 let text = read(path)?;
                 sha256 = Some(raftlog_tls::sha256(text.as_bytes()));
                 let file = AccessFile::parse(&text).map_err(wrong)?;
@@ -256,7 +258,7 @@ impl Guard {
             tracing::warn!("Audit: the access file has no rules any more, so every client may do everything");
         }
         self.shared.metrics.has_rules.set(rules.is_some().into());
-        access.send_replace(Arc::new(Access {
+        access.send_replace(Arc::new(AccessPolicy {
             rules,
             tokens: file.tokens,
             peers_mode: file.peers.filter(|_| files.for_member),
@@ -267,7 +269,7 @@ impl Guard {
     }
 
     /// Reads certificates, keys and CAs, for the modes in the access file.
-    fn load_certificates(&self) -> Result<(), LoadError> {
+    fn load_certificates(&self) -> Result<(), AccessLoadError> {
         let access = self.shared.access.borrow();
         let peers = access.peers_mode;
         let clients = access.clients_mode;
@@ -276,16 +278,16 @@ impl Guard {
         Ok(self.shared.security.load(peers, clients)?)
     }
 
-    /// Follows the files until it is dropped. It is boxed, so that a binary has the code of its HTTP client once.
-    pub fn follow(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    /// Reloads changed files until the future is dropped. It is boxed, so that a binary has the code of its HTTP client once.
+    pub fn watch_files(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(async move {
             tokio::join!(self.reload(), self.fetch_keys());
         })
     }
 
     async fn reload(&self) {
-        let mut due = Due::default();
-        let mut rhythm = tokio::time::interval(INTERVAL);
+        let mut due = PendingReloads::default();
+        let mut rhythm = tokio::time::interval(RELOAD_INTERVAL);
         rhythm.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             rhythm.tick().await;
@@ -294,11 +296,11 @@ impl Guard {
             drop(changes);
             if has_changed {
                 // A certificate and its key do not change at the same moment, and a file is not written at once.
-                due = Due {
+                due = PendingReloads {
                     rules: true,
                     certificates: true,
                 };
-            } else if due != Due::default() {
+            } else if due != PendingReloads::default() {
                 let loaded = self.load(&mut due);
                 if loaded.is_ok() {
                     tracing::info!("Changed certificates and access rules are in force");
@@ -313,7 +315,7 @@ impl Guard {
     }
 
     /// Reads the files that are due. A mistake in the rules does not keep certificates from being replaced, nor the other way round.
-    fn load(&self, due: &mut Due) -> Result<(), LoadError> {
+    fn load(&self, due: &mut PendingReloads) -> Result<(), AccessLoadError> {
         let mut loaded = Ok(());
         if due.rules {
             loaded = self.load_rules();
@@ -337,52 +339,71 @@ impl Guard {
         }
     }
 
-    /// Checks a call. Returns the identity of its client, or the status with which the call is refused.
-    pub(crate) async fn authorize(&self, call: &mut Call, headers: &HeaderMap) -> Result<Identity, Status> {
+    /// Checks a call. Returns the identity of its client, or the status with which the call is rejected.
+    pub(crate) async fn authorize(
+        &self,
+        call: &mut CallAuthContext,
+        headers: &HeaderMap,
+    ) -> Result<CallerIdentity, Status> {
         let checked = match self.read_token(call, headers).await {
             Ok(token) => {
                 call.by_token = token;
                 self.check(call).map(|(identity, limits)| {
                     call.reader = is_read(&call.path)
-                        .then(|| Reader::new(identity.as_client(call.from()), limits.clone()));
+                        .then(|| ReadAuthorizer::new(identity.fairness_key(call.from()), limits.clone()));
                     call.limits = limits;
                     identity
                 })
             }
-            Err(Refusal::Final(why)) => Err(unauthenticated(&why)),
-            Err(Refusal::ForNow(why)) => Err(error::status(Code::Unavailable, reason::NOT_APPENDED, why)),
+            Err(TokenRejection::Permanent(why)) => Err(unauthenticated(&why)),
+            Err(TokenRejection::Transient(why)) => {
+                Err(error::status(Code::Unavailable, reason::NOT_APPENDED, why))
+            }
         };
         match &checked {
-            Ok(identity) if is_administration(needs(&call.path), identity) => {
-                Audit::admitted(call.method(), call.from(), identity);
+            Ok(identity) if is_administration(required_access(&call.path), identity) => {
+                AuditLog::admitted(call.method(), call.from(), identity);
             }
             Ok(_) => {}
-            Err(status) => self.shared.audit.refused(call.method(), call.from(), status),
+            Err(status) => self.shared.audit.rejected(call.method(), call.from(), status),
         }
         checked
     }
 
     /// The identity that a token shows, if tokens are accepted. Otherwise a token may be for a proxy.
-    async fn read_token(&self, call: &Call, headers: &HeaderMap) -> Result<Option<VerifiedToken>, Refusal> {
-        match needs(&call.path) {
+    async fn read_token(
+        &self,
+        call: &CallAuthContext,
+        headers: &HeaderMap,
+    ) -> Result<Option<VerifiedToken>, TokenRejection> {
+        match required_access(&call.path) {
             // The token can only add to the status, so one that is not accepted counts as none.
-            Needs::Nothing if self.hides_operations_from(None) && call.gets() == Gets::PublicStatus => {
+            RequiredAccess::Nothing
+                if self.hides_operations_from(None)
+                    && call.limited_access() == LimitedClientAccess::PublicStatus =>
+            {
                 Ok(Box::pin(self.verify_token(call, headers))
                     .await
                     .unwrap_or_default())
             }
-            Needs::Nothing | Needs::Membership => Ok(None),
-            Needs::Permission(_) | Needs::MembershipOr(_) => self.verify_token(call, headers).await,
+            RequiredAccess::Nothing | RequiredAccess::Membership => Ok(None),
+            RequiredAccess::Permission(_) | RequiredAccess::MembershipOr(_) => {
+                self.verify_token(call, headers).await
+            }
         }
     }
 
-    async fn verify_token(&self, call: &Call, headers: &HeaderMap) -> Result<Option<VerifiedToken>, Refusal> {
+    async fn verify_token(
+        &self,
+        call: &CallAuthContext,
+        headers: &HeaderMap,
+    ) -> Result<Option<VerifiedToken>, TokenRejection> {
         let access = Arc::clone(&self.shared.access.borrow());
         let Some((tokens, token)) = access.tokens.as_ref().zip(bearer_token(headers)) else {
             return Ok(None);
         };
         if call.is_plaintext() {
-            return Err(Refusal::Final(
+            return Err(TokenRejection::Permanent(
                 "a token is only accepted over TLS: connect with TLS (raftctl: --cacert), and replace the token, as others may have read it"
                     .to_owned(),
             ));
@@ -391,15 +412,15 @@ impl Guard {
     }
 
     /// Checks a call that is in progress, after a change of the rules or the expiry of its credentials.
-    pub(crate) fn check_again(&self, call: &Call) -> Result<(), Status> {
+    pub(crate) fn check_again(&self, call: &CallAuthContext) -> Result<(), Status> {
         let (_, Some(now)) = self.check(call)? else {
             return Ok(());
         };
-        let filter = call.reader.as_ref().and_then(Reader::filter);
+        let filter = call.reader.as_ref().and_then(ReadAuthorizer::filter);
         if let Some(filter) = filter {
             now.check_filter(filter)?;
         }
-        // The answers of a call without limits have hashes, and a request that has yet to arrive is checked by the earlier limits.
+        // The responses of a call without limits have hashes, and a request that has yet to arrive is checked by the earlier limits.
         if call
             .limits
             .as_ref()
@@ -412,7 +433,10 @@ impl Guard {
     }
 
     /// Checks a call by the rules in force. Returns its client, and the limits that its service has to apply.
-    fn check(&self, call: &Call) -> Result<(Identity, Option<Arc<Limits>>), Status> {
+    fn check(
+        &self,
+        call: &CallAuthContext,
+    ) -> Result<(CallerIdentity, Option<Arc<PrefixAccessLimits>>), Status> {
         if call.expiry().is_some_and(|expiry| expiry <= clock::wall()) {
             return Err(expired(&call.path));
         }
@@ -436,33 +460,33 @@ impl Guard {
             call.client(modes)
                 .map_err(|why| unauthenticated(&why.to_string()))
         };
-        let needed = match needs(&call.path) {
-            Needs::Membership => return Ok((as_member()?, None)),
-            Needs::MembershipOr(needed) => match as_member() {
+        let needed = match required_access(&call.path) {
+            RequiredAccess::Membership => return Ok((as_member()?, None)),
+            RequiredAccess::MembershipOr(needed) => match as_member() {
                 Ok(identity) => return Ok((identity, None)),
                 Err(_) => needed,
             },
             // An identity that is not accepted counts as none.
-            Needs::Nothing if !call.is_plaintext() => {
-                return Ok((as_client().unwrap_or(Identity::Anonymous), None));
+            RequiredAccess::Nothing if !call.is_plaintext() => {
+                return Ok((as_client().unwrap_or(CallerIdentity::Anonymous), None));
             }
-            Needs::Nothing => return Ok((as_client()?, None)),
-            Needs::Permission(needed) => needed,
+            RequiredAccess::Nothing => return Ok((as_client()?, None)),
+            RequiredAccess::Permission(needed) => needed,
         };
         let identity = as_client()?;
         let Some(rules) = &access.rules else {
             return Ok((identity, None));
         };
-        let checked = rules.check(&identity, needed, call.method(), || call.gets());
+        let checked = rules.check(&identity, needed, call.method(), || call.limited_access());
         let granted = checked.map_err(|denied| match denied {
-            Denied::Unauthenticated(why) if call.has_ignored_token() => unauthenticated(&format!(
+            AccessRejection::Unauthenticated(why) if call.has_ignored_token() => unauthenticated(&format!(
                 "{why}. The token of the request does not count, as tokens is missing in the access rules"
             )),
-            Denied::Unauthenticated(why) => unauthenticated(&why),
-            Denied::Forbidden(why) => forbidden(&why),
+            AccessRejection::Unauthenticated(why) => unauthenticated(&why),
+            AccessRejection::Forbidden(why) => forbidden(&why),
         })?;
         let limits = granted.map(|granted| {
-            Arc::new(Limits {
+            Arc::new(PrefixAccessLimits {
                 audit: Arc::clone(&self.shared.audit),
                 identity: identity.clone(),
                 granted,
@@ -474,20 +498,20 @@ impl Guard {
     }
 
     /// Whether a member may have made the call.
-    pub(crate) fn is_by_member(&self, call: &Call) -> bool {
+    pub(crate) fn is_by_member(&self, call: &CallAuthContext) -> bool {
         call.member(self.shared.security.current().modes).is_ok()
     }
 
-    /// Watches for other rules and TLS settings from now on.
-    pub(crate) fn watch(&self) -> Changed {
-        Changed {
+    /// Watches for changes of the rules and TLS settings from now on.
+    pub(crate) fn watch(&self) -> AccessChangeWatcher {
+        AccessChangeWatcher {
             access: self.shared.access.subscribe(),
             settings: self.security(),
         }
     }
 
-    /// Returns once other rules or TLS settings are in force.
-    pub(crate) async fn changed(&self, Changed { access, settings }: &mut Changed) {
+    /// Returns once the rules or the TLS settings have changed.
+    pub(crate) async fn changed(&self, AccessChangeWatcher { access, settings }: &mut AccessChangeWatcher) {
         tokio::select! {
             // The guard keeps the sender.
             _ = access.changed() => {}
@@ -497,16 +521,18 @@ impl Guard {
 }
 
 /// Whether a client administers the cluster by the call. Members do that as well while a cluster forms.
-fn is_administration(needs: Needs, identity: &Identity) -> bool {
+fn is_administration(needs: RequiredAccess, identity: &CallerIdentity) -> bool {
     match needs {
-        Needs::Permission(needed) => needed == Permission::Admin,
-        Needs::MembershipOr(needed) => needed == Permission::Admin && *identity != Identity::Member,
-        Needs::Nothing | Needs::Membership => false,
+        RequiredAccess::Permission(needed) => needed == Permission::Admin,
+        RequiredAccess::MembershipOr(needed) => {
+            needed == Permission::Admin && *identity != CallerIdentity::Member
+        }
+        RequiredAccess::Nothing | RequiredAccess::Membership => false,
     }
 }
 
 /// Reads the access file.
-fn read(path: &Path) -> Result<String, LoadError> {
+fn read(path: &Path) -> Result<String, AccessLoadError> {
     let read = fs::metadata(path).and_then(|data| match data.len() {
         0..=FILE_BYTES_MAX => fs::read(path),
         _ => Err(io::Error::other("it is larger than 1 MiB")),
@@ -515,5 +541,5 @@ fn read(path: &Path) -> Result<String, LoadError> {
         let text = String::from_utf8(saved::decode(&contents).into_owned());
         text.map_err(|_| io::Error::other("it is not UTF-8: save it in that encoding"))
     });
-    read.map_err(|error| LoadError::Unreadable(path.into(), error))
+    read.map_err(|error| AccessLoadError::Unreadable(path.into(), error))
 }

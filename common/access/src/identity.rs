@@ -19,7 +19,7 @@ const OWNER_HASH_BYTES: usize = 16;
 /// The identity of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Identity {
+pub enum CallerIdentity {
     /// A client that has shown no identity.
     Anonymous,
     /// A client with a certificate of the client CA.
@@ -40,9 +40,9 @@ pub enum Identity {
     Member,
 }
 
-impl Identity {
-    /// Stands for this client as the owner of sessions: a hash of its names, in any order. It is empty for an anonymous client, and
-    /// `None` for a member, which may use every session. Logs store it, so the formula must not change.
+impl CallerIdentity {
+    /// Identifies this client as the owner of sessions: a hash of its names, in any order. It is empty for an anonymous client, and `None`
+    /// for a member, which may use every session. Logs store it, so the formula must not change.
     pub fn as_owner(&self) -> Option<String> {
         let mut names: Vec<(u8, &String)> = match self {
             Self::Member => return None,
@@ -89,8 +89,8 @@ impl Identity {
         }
     }
 
-    /// Stands for this client in the queues for memory. Anonymous clients differ only by their hosts.
-    pub fn as_client(&self, from: Option<SocketAddr>) -> Client {
+    /// The key by which memory budgets queue this client fairly. Anonymous clients differ only by their hosts.
+    pub fn fairness_key(&self, from: Option<SocketAddr>) -> Client {
         match self {
             Self::Anonymous => Client::named(from.map(|from| from.ip())),
             named => Client::named(named),
@@ -98,7 +98,7 @@ impl Identity {
     }
 
     /// The identity of a client with these names in its certificate.
-    pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, Unidentified> {
+    pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, AuthenticationError> {
         let Names {
             common_name,
             dns,
@@ -107,7 +107,7 @@ impl Identity {
         let all = common_name.iter().chain(dns).chain(uris);
         let bytes: usize = all.map(String::len).sum();
         if bytes > NAMES_BYTES_MAX {
-            return Err(Unidentified::LongNames(bytes));
+            return Err(AuthenticationError::LongNames(bytes));
         }
         Ok(Self::Certificate {
             common_name: common_name.clone(),
@@ -117,9 +117,9 @@ impl Identity {
     }
 }
 
-/// Why a call has no identity that is accepted. The text is for the caller.
+/// Why the authentication of a call failed. The text is for the caller.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unidentified {
+pub(crate) enum AuthenticationError {
     #[error(
         "{method} is for members of the cluster, which have to use TLS here: start the caller with --tls-peers require"
     )]
@@ -143,7 +143,7 @@ pub(crate) enum Unidentified {
 }
 
 /// Shows the identity in log lines and messages. Names from certificates are escaped, because they may contain any characters.
-impl fmt::Display for Identity {
+impl fmt::Display for CallerIdentity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Anonymous => formatter.write_str("an anonymous client"),
@@ -172,15 +172,18 @@ mod tests {
     #[test]
     fn submitter_is_the_first_name_with_its_kind() {
         let certificate =
-            |common_name: Option<&str>, uris: &[&str], dns_names: &[&str]| Identity::Certificate {
+            |common_name: Option<&str>, uris: &[&str], dns_names: &[&str]| CallerIdentity::Certificate {
                 common_name: common_name.map(str::to_owned),
                 dns_names: dns_names.iter().map(|&name| name.to_owned()).collect(),
                 uris: uris.iter().map(|&name| name.to_owned()).collect(),
             };
         for (identity, expected) in [
-            (Identity::Anonymous, ""),
-            (Identity::Member, "member"),
-            (Identity::ServiceAccount("a/b".to_owned()), "serviceaccount:a/b"),
+            (CallerIdentity::Anonymous, ""),
+            (CallerIdentity::Member, "member"),
+            (
+                CallerIdentity::ServiceAccount("a/b".to_owned()),
+                "serviceaccount:a/b",
+            ),
             (certificate(Some("member"), &["u"], &["d"]), "cn:member"),
             (certificate(Some("state-machine"), &[], &[]), "cn:state-machine"),
             (
@@ -198,14 +201,14 @@ mod tests {
     fn owner_depends_on_the_names_and_not_on_their_order() {
         let owner = |names: &[&str]| {
             let dns_names = names.iter().map(|&name| name.to_owned()).collect();
-            Identity::Certificate {
+            CallerIdentity::Certificate {
                 common_name: None,
                 dns_names,
                 uris: Vec::new(),
             }
             .as_owner()
         };
-        let account = Identity::ServiceAccount("a/b".to_owned()).as_owner();
+        let account = CallerIdentity::ServiceAccount("a/b".to_owned()).as_owner();
         assert_eq!(account.as_deref(), Some("NShs3KvvqAbYzyx+4ytaHQ"));
         assert_ne!(owner(&["a/b"]), account);
         assert_eq!(owner(&["a", "b"]), owner(&["b", "a"]));

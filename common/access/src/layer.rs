@@ -16,25 +16,25 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use crate::audit::Audit;
-use crate::call::Call;
+use crate::audit::AuditLog;
+use crate::call::CallAuthContext;
 use crate::forwarded::FORWARDED_BY;
-use crate::guard::{Changed, Guard};
+use crate::guard::{AccessChangeWatcher, AccessGuard};
 use crate::method::{is_pull, is_stream};
 
 /// Time for a call to end after its permission was removed. After that, it is cancelled, or the connection of a stream is closed.
-pub(crate) const END_MAX: Duration = Duration::from_secs(3);
+pub(crate) const REVOCATION_GRACE: Duration = Duration::from_secs(3);
 
-/// Puts the guard before all services of a port. Services find the client's [`Identity`](crate::Identity) in a request's extensions,
-/// and also its [`Limits`](crate::Limits) and [`Reader`](crate::Reader).
+/// Puts the guard before all services of a port. Services find the client's [`CallerIdentity`](crate::CallerIdentity) in a request's extensions,
+/// and also its [`PrefixAccessLimits`](crate::PrefixAccessLimits) and [`ReadAuthorizer`](crate::ReadAuthorizer).
 #[derive(Clone)]
-pub struct GuardLayer(pub Guard);
+pub struct AccessGuardLayer(pub AccessGuard);
 
-impl<S> Layer<S> for GuardLayer {
-    type Service = Guarded<S>;
+impl<S> Layer<S> for AccessGuardLayer {
+    type Service = AccessGuardService<S>;
 
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded {
+    fn layer(&self, inner: S) -> AccessGuardService<S> {
+        AccessGuardService {
             guard: self.0.clone(),
             inner,
         }
@@ -43,14 +43,14 @@ impl<S> Layer<S> for GuardLayer {
 
 /// Services behind a guard.
 #[derive(Clone)]
-pub struct Guarded<S> {
-    guard: Guard,
+pub struct AccessGuardService<S> {
+    guard: AccessGuard,
     inner: S,
 }
 
 type ResponseFuture<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
 
-impl<S> Service<Request<Body>> for Guarded<S>
+impl<S> Service<Request<Body>> for AccessGuardService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send,
@@ -66,7 +66,7 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if !self.guard.is_active() {
-            Audit::unguarded(&request);
+            AuditLog::unguarded(&request);
             return Box::pin(self.inner.call(request));
         }
         // The clone may not be ready, and the original is.
@@ -75,9 +75,9 @@ where
         let guard = self.guard.clone();
         Box::pin(async move {
             let changed = guard.watch();
-            let changed_before_answer = guard.watch();
+            let changed_before_response = guard.watch();
             let caller = request.extensions().get::<Caller>().cloned();
-            let mut call = Call::new(request.uri().path(), request.headers(), caller);
+            let mut call = CallAuthContext::new(request.uri().path(), request.headers(), caller);
             let identity = match guard.authorize(&mut call, request.headers()).await {
                 Ok(identity) => identity,
                 Err(status) => return Ok(status.into_http()),
@@ -96,10 +96,10 @@ where
             let response = tokio::select! {
                 biased;
                 response = inner.call(request) => response?,
-                status = cancellation(&guard, &call, changed_before_answer) => return Ok(status.into_http()),
+                status = cancellation(&guard, &call, changed_before_response) => return Ok(status.into_http()),
             };
             Ok(if is_stream(&call.path) {
-                response.map(|body| Body::new(Revocable::new(body, guard, call, changed)))
+                response.map(|body| Body::new(RevocableBody::new(body, guard, call, changed)))
             } else {
                 response
             })
@@ -108,23 +108,23 @@ where
 }
 
 /// The body of a stream, which ends with an error once the rules do not allow the call any more.
-struct Revocable {
+struct RevocableBody {
     inner: Body,
     /// The error; `None` after it was sent.
     revoked: Option<oneshot::Receiver<Status>>,
     task: AbortHandle,
 }
 
-impl Revocable {
+impl RevocableBody {
     /// `changed` notices the changes since the first check of the call.
-    fn new(inner: Body, guard: Guard, call: Call, changed: Changed) -> Self {
+    fn new(inner: Body, guard: AccessGuard, call: CallAuthContext, changed: AccessChangeWatcher) -> Self {
         let (sender, revoked) = oneshot::channel();
         let task = tokio::spawn(async move {
             let status = revocation(&guard, &call, changed).await;
             // The receiver lives as long as this task.
             let _ = sender.send(status);
             // A client that does not read its stream does not let it end.
-            tokio::time::sleep(END_MAX).await;
+            tokio::time::sleep(REVOCATION_GRACE).await;
             call.close();
         });
         Self {
@@ -135,19 +135,23 @@ impl Revocable {
     }
 }
 
-impl Drop for Revocable {
+impl Drop for RevocableBody {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-/// Ends a call that is not answered soon after its permission was removed: a client could hold back its request for any time.
-pub(crate) async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -> Status {
+/// Cancels a call that has no response soon after its permission was revoked: a client could delay its request indefinitely.
+pub(crate) async fn cancellation(
+    guard: &AccessGuard,
+    call: &CallAuthContext,
+    changed: AccessChangeWatcher,
+) -> Status {
     let revoked = revocation(guard, call, changed).await;
     if is_pull(&call.path) {
         return revoked;
     }
-    tokio::time::sleep(END_MAX).await;
+    tokio::time::sleep(REVOCATION_GRACE).await;
     // FORBIDDEN would promise that nothing was appended.
     let message = format!(
         "the call lost its permission, and its outcome is unknown: {}",
@@ -161,7 +165,11 @@ pub(crate) async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -
 }
 
 /// Waits until the rules do not allow the call any more, or its credentials have expired.
-pub(crate) async fn revocation(guard: &Guard, call: &Call, mut changed: Changed) -> Status {
+pub(crate) async fn revocation(
+    guard: &AccessGuard,
+    call: &CallAuthContext,
+    mut changed: AccessChangeWatcher,
+) -> Status {
     loop {
         tokio::select! {
             () = guard.changed(&mut changed) => {}
@@ -173,7 +181,7 @@ pub(crate) async fn revocation(guard: &Guard, call: &Call, mut changed: Changed)
     }
 }
 
-impl http_body::Body for Revocable {
+impl http_body::Body for RevocableBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -1,11 +1,11 @@
 //! Access rules: which clients may call which methods.
 //!
-//! A [`Guard`] protects all services of a port. It determines the identity of a call, from a certificate, a token of a Kubernetes
-//! ServiceAccount, or the identity that another member forwards, and refuses calls without the necessary [`Permission`]. Without an
+//! A [`AccessGuard`] protects all services of a port. It determines the identity of a call, from a certificate, a token of a Kubernetes
+//! ServiceAccount, or the identity that another member forwards, and rejects calls without the necessary [`Permission`]. Without an
 //! access file every client may do everything.
 //!
 //! A rule with `prefixes` limits a client to some subjects. [`TABLE`] says which calls such a client may make at all. Their services then
-//! check the request once: by its [`Limits`] on the way into the log, and by its [`Reader`] on the way out.
+//! check the request once: by its [`PrefixAccessLimits`] on the way into the log, and by its [`ReadAuthorizer`] on the way out.
 
 mod audit;
 mod call;
@@ -16,26 +16,26 @@ mod identity;
 mod layer;
 mod limits;
 mod method;
-mod pass;
+mod permit;
 mod prefixes;
 mod reader;
-mod refusals;
+mod rejections;
 mod rules;
 mod session_owners;
 pub mod status;
 mod table;
 mod token;
 
-pub use audit::{Force, audit_erasure};
+pub use audit::{ForceFlag, audit_erasure};
 pub use consumers::audit_consumer;
 pub use forwarded::add_identity;
-pub use guard::{AccessFiles, Guard, LoadError};
-pub use identity::Identity;
-pub use layer::{GuardLayer, Guarded};
-pub use limits::Limits;
-pub use method::{Needs, needs};
-pub use pass::Pass;
-pub use reader::{Reader, Sight};
-pub use rules::{InvalidRules, Permission, Rules};
+pub use guard::{AccessFiles, AccessGuard, AccessLoadError};
+pub use identity::CallerIdentity;
+pub use layer::{AccessGuardLayer, AccessGuardService};
+pub use limits::PrefixAccessLimits;
+pub use method::{RequiredAccess, required_access};
+pub use permit::AccessPermit;
+pub use reader::{ReadAuthorizer, ReadVisibility};
+pub use rules::{AccessFileError, AccessRules, Permission};
 pub use session_owners::SessionOwners;
-pub use table::{Gets, Row, TABLE};
+pub use table::{LimitedClientAccess, MethodAccessRow, TABLE};

@@ -1,4 +1,4 @@
-//! A limited client's permissions for a subject, and the refusals that show the rule which it lacks.
+//! A limited client's permissions for a subject, and the rejections that show the rule which it lacks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,34 +6,34 @@ use std::sync::Arc;
 use raftlog_proto::v1;
 use tonic::Status;
 
-use crate::audit::Audit;
-use crate::identity::Identity;
-use crate::refusals::forbidden;
-use crate::rules::{Granted, Permission};
+use crate::audit::AuditLog;
+use crate::identity::CallerIdentity;
+use crate::rejections::forbidden;
+use crate::rules::{GrantedPermissions, Permission};
 
 /// A client that has the permission for its call only for some prefixes. The guard puts it into the extensions of the request, in an
 /// [`Arc`]. Requests of other clients have none.
-pub struct Limits {
-    pub(crate) audit: Arc<Audit>,
-    pub(crate) identity: Identity,
-    pub(crate) granted: Granted,
+pub struct PrefixAccessLimits {
+    pub(crate) audit: Arc<AuditLog>,
+    pub(crate) identity: CallerIdentity,
+    pub(crate) granted: GrantedPermissions,
     pub(crate) method: String,
     pub(crate) from: Option<SocketAddr>,
 }
 
-impl std::fmt::Debug for Limits {
+impl std::fmt::Debug for PrefixAccessLimits {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.granted.fmt(formatter)
     }
 }
 
-impl Limits {
+impl PrefixAccessLimits {
     /// The limits in the extensions of a request.
     pub fn of(extensions: &http::Extensions) -> Option<Arc<Self>> {
         extensions.get().cloned()
     }
 
-    /// Checks a request to append. Returns the refusal of each submission that the client may not make, with its position. It is an error
+    /// Checks a request to append. Returns the rejection of each submission that the client may not make, with its position. It is an error
     /// if the client may make none.
     pub fn check_append(&self, request: &v1::AppendRequest) -> Result<Vec<(usize, Status)>, Status> {
         if request.wait_for() != v1::WaitFor::Committed {
@@ -41,16 +41,16 @@ impl Limits {
             return Err(self.audited(self.needs_all(Permission::Submit, "waiting for execution")));
         }
         let submissions = request.submissions.iter().enumerate();
-        let refused = submissions.filter_map(|(at, it)| Some((at, self.check_submission(it).err()?)));
-        let refused: Vec<_> = refused.collect();
-        if let Some((_, first)) = refused.first() {
-            // A request gets one audit line, however many of its submissions are refused.
+        let rejected = submissions.filter_map(|(at, it)| Some((at, self.check_submission(it).err()?)));
+        let rejected: Vec<_> = rejected.collect();
+        if let Some((_, first)) = rejected.first() {
+            // A request gets one audit line, however many of its submissions are rejected.
             let first = self.audited(first.clone());
-            if refused.len() == request.submissions.len() {
+            if rejected.len() == request.submissions.len() {
                 return Err(first);
             }
         }
-        Ok(refused)
+        Ok(rejected)
     }
 
     fn check_submission(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
@@ -89,19 +89,19 @@ impl Limits {
         )))
     }
 
-    /// The refusal of something that no rule with prefixes allows.
+    /// The rejection of something that no rule with prefixes allows.
     pub(crate) fn needs_all(&self, needed: Permission, what: &str) -> Status {
         forbidden(&self.granted.needs_all(&self.identity, needed, what))
     }
 
-    /// The refusal of the whole call, with its audit line.
-    pub fn refuse(&self, needed: Permission) -> Status {
+    /// The rejection of the whole call, with its audit line.
+    pub fn reject(&self, needed: Permission) -> Status {
         self.audited(self.needs_all(needed, &self.method))
     }
 
-    pub(crate) fn audited(&self, refusal: Status) -> Status {
+    pub(crate) fn audited(&self, rejection: Status) -> Status {
         self.audit
-            .refused_client(&self.method, &self.identity, self.from, &refusal);
-        refusal
+            .rejected_client(&self.method, &self.identity, self.from, &rejection);
+        rejection
     }
 }

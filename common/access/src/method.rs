@@ -5,9 +5,9 @@ use crate::rules::Permission;
 /// Maximum length of the name of a method.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The condition for a call.
+/// The authorization that a method requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needs {
+pub enum RequiredAccess {
     /// Every caller may call the method.
     Nothing,
     /// A client needs this permission.
@@ -25,22 +25,22 @@ const PUBLIC: [&str; 3] = [
     "/grpc.reflection.v1alpha.ServerReflection/",
 ];
 
-/// The condition for a gRPC method, by its path `/PACKAGE.SERVICE/METHOD`. Unknown methods need most.
-pub fn needs(path: &str) -> Needs {
+/// The access that a gRPC method requires, by its path `/PACKAGE.SERVICE/METHOD`. Unknown methods have the strictest requirement.
+pub fn required_access(path: &str) -> RequiredAccess {
     use Permission::{Admin, Backup, Consume, Erase, Read, Submit};
     let method = path
         .strip_prefix("/raftlog.v1.")
         .and_then(|rest| rest.split_once('/'));
     let Some((service, method)) = method else {
         return if PUBLIC.iter().any(|service| path.starts_with(service)) {
-            Needs::Nothing
+            RequiredAccess::Nothing
         } else {
-            Needs::Permission(Admin)
+            RequiredAccess::Permission(Admin)
         };
     };
-    Needs::Permission(match (service, method) {
-        ("Operations", "GetStatus") => return Needs::Nothing,
-        ("Raft" | "Replicator", _) => return Needs::Membership,
+    RequiredAccess::Permission(match (service, method) {
+        ("Operations", "GetStatus") => return RequiredAccess::Nothing,
+        ("Raft" | "Replicator", _) => return RequiredAccess::Membership,
         ("Operations", "Query")
         | ("Cluster", "ListParked")
         | ("Consumers", "GetConsumer" | "ListConsumers" | "ListQueues")
@@ -49,13 +49,13 @@ pub fn needs(path: &str) -> Needs {
         ("Consumers", _) => Consume,
         ("Erasures", _) => Erase,
         // Members without TLS cannot be told from clients. The others change nothing in a cluster that has formed.
-        ("Cluster", "Bootstrap" | "WatchStatus") => return Needs::MembershipOr(Admin),
+        ("Cluster", "Bootstrap" | "WatchStatus") => return RequiredAccess::MembershipOr(Admin),
         ("Cluster", "TakeSnapshot" | "DownloadSnapshot" | "ExportConsumers") => Backup,
         _ => Admin,
     })
 }
 
-/// Whether a method answers with a stream, which may outlast the permission to call it.
+/// Whether a method responds with a stream, which may outlast the permission to call it.
 pub(crate) fn is_stream(path: &str) -> bool {
     let methods = [
         "AppendEntries",
@@ -83,7 +83,7 @@ pub(crate) fn is_read(path: &str) -> bool {
     path.starts_with("/raftlog.v1.OperationLog/")
 }
 
-/// Whether a method waits for operations, and answers with them. It ends as soon as its permission is removed.
+/// Whether a method waits for operations, and returns them. It ends as soon as its permission is revoked.
 pub(crate) fn is_pull(path: &str) -> bool {
     path == "/raftlog.v1.Consumers/Pull"
 }
@@ -106,47 +106,107 @@ mod tests {
         for (path, expected) in [
             (
                 "/raftlog.v1.Operations/SubmitClientRequest",
-                Needs::Permission(Submit),
+                RequiredAccess::Permission(Submit),
             ),
-            ("/raftlog.v1.Operations/SubmitMany", Needs::Permission(Submit)),
-            ("/raftlog.v1.Operations/SubmitStream", Needs::Permission(Submit)),
-            ("/raftlog.v1.Operations/OpenSession", Needs::Permission(Submit)),
-            ("/raftlog.v1.Operations/Append", Needs::Permission(Submit)),
-            ("/raftlog.v1.Operations/Query", Needs::Permission(Read)),
-            ("/raftlog.v1.Operations/GetStatus", Needs::Nothing),
-            ("/raftlog.v1.OperationLog/Watch", Needs::Permission(Read)),
-            ("/raftlog.v1.OperationLog/Read", Needs::Permission(Read)),
-            ("/raftlog.v1.OperationLog/ListSubjects", Needs::Permission(Read)),
-            ("/raftlog.v1.OperationLog/GetLogStatus", Needs::Permission(Read)),
-            ("/raftlog.v1.ResultLog/GetResultHashes", Needs::Permission(Read)),
-            ("/raftlog.v1.Cluster/TakeSnapshot", Needs::Permission(Backup)),
-            ("/raftlog.v1.Cluster/DownloadSnapshot", Needs::Permission(Backup)),
-            ("/raftlog.v1.Cluster/WatchStatus", Needs::MembershipOr(Admin)),
-            ("/raftlog.v1.Cluster/ChangeMembership", Needs::Permission(Admin)),
-            ("/raftlog.v1.Cluster/TransferLeadership", Needs::Permission(Admin)),
-            ("/raftlog.v1.Cluster/RaiseFeatureLevel", Needs::Permission(Admin)),
-            ("/raftlog.v1.Cluster/AcceptHistoryLoss", Needs::Permission(Admin)),
-            ("/raftlog.v1.Cluster/ListParked", Needs::Permission(Read)),
-            ("/raftlog.v1.Cluster/ControlExecution", Needs::Permission(Admin)),
-            ("/raftlog.v1.Consumers/ListConsumers", Needs::Permission(Read)),
-            ("/raftlog.v1.Consumers/Pull", Needs::Permission(Consume)),
-            ("/raftlog.v1.Consumers/DeleteConsumer", Needs::Permission(Consume)),
-            ("/raftlog.v1.Later/Anything", Needs::Permission(Admin)),
-            ("/raftlog.v2.Operations/GetStatus", Needs::Permission(Admin)),
-            ("/grpc.health.v1.Healthy/Check", Needs::Permission(Admin)),
-            ("//raftlog.v1.Operations/SubmitMany", Needs::Permission(Admin)),
-            ("/", Needs::Permission(Admin)),
-            ("/raftlog.v1.Raft/AppendEntries", Needs::Membership),
-            ("/raftlog.v1.Raft/ReadHistory", Needs::Membership),
-            ("/raftlog.v1.Replicator/ReplicateLog", Needs::Membership),
-            ("/raftlog.v1.Replicator/ReadOwnHistory", Needs::Membership),
-            ("/grpc.health.v1.Health/Check", Needs::Nothing),
+            (
+                "/raftlog.v1.Operations/SubmitMany",
+                RequiredAccess::Permission(Submit),
+            ),
+            (
+                "/raftlog.v1.Operations/SubmitStream",
+                RequiredAccess::Permission(Submit),
+            ),
+            (
+                "/raftlog.v1.Operations/OpenSession",
+                RequiredAccess::Permission(Submit),
+            ),
+            (
+                "/raftlog.v1.Operations/Append",
+                RequiredAccess::Permission(Submit),
+            ),
+            ("/raftlog.v1.Operations/Query", RequiredAccess::Permission(Read)),
+            ("/raftlog.v1.Operations/GetStatus", RequiredAccess::Nothing),
+            ("/raftlog.v1.OperationLog/Watch", RequiredAccess::Permission(Read)),
+            ("/raftlog.v1.OperationLog/Read", RequiredAccess::Permission(Read)),
+            (
+                "/raftlog.v1.OperationLog/ListSubjects",
+                RequiredAccess::Permission(Read),
+            ),
+            (
+                "/raftlog.v1.OperationLog/GetLogStatus",
+                RequiredAccess::Permission(Read),
+            ),
+            (
+                "/raftlog.v1.ResultLog/GetResultHashes",
+                RequiredAccess::Permission(Read),
+            ),
+            (
+                "/raftlog.v1.Cluster/TakeSnapshot",
+                RequiredAccess::Permission(Backup),
+            ),
+            (
+                "/raftlog.v1.Cluster/DownloadSnapshot",
+                RequiredAccess::Permission(Backup),
+            ),
+            (
+                "/raftlog.v1.Cluster/WatchStatus",
+                RequiredAccess::MembershipOr(Admin),
+            ),
+            (
+                "/raftlog.v1.Cluster/ChangeMembership",
+                RequiredAccess::Permission(Admin),
+            ),
+            (
+                "/raftlog.v1.Cluster/TransferLeadership",
+                RequiredAccess::Permission(Admin),
+            ),
+            (
+                "/raftlog.v1.Cluster/RaiseFeatureLevel",
+                RequiredAccess::Permission(Admin),
+            ),
+            (
+                "/raftlog.v1.Cluster/AcceptHistoryLoss",
+                RequiredAccess::Permission(Admin),
+            ),
+            ("/raftlog.v1.Cluster/ListParked", RequiredAccess::Permission(Read)),
+            (
+                "/raftlog.v1.Cluster/ControlExecution",
+                RequiredAccess::Permission(Admin),
+            ),
+            (
+                "/raftlog.v1.Consumers/ListConsumers",
+                RequiredAccess::Permission(Read),
+            ),
+            ("/raftlog.v1.Consumers/Pull", RequiredAccess::Permission(Consume)),
+            (
+                "/raftlog.v1.Consumers/DeleteConsumer",
+                RequiredAccess::Permission(Consume),
+            ),
+            ("/raftlog.v1.Later/Anything", RequiredAccess::Permission(Admin)),
+            (
+                "/raftlog.v2.Operations/GetStatus",
+                RequiredAccess::Permission(Admin),
+            ),
+            ("/grpc.health.v1.Healthy/Check", RequiredAccess::Permission(Admin)),
+            (
+                "//raftlog.v1.Operations/SubmitMany",
+                RequiredAccess::Permission(Admin),
+            ),
+            ("/", RequiredAccess::Permission(Admin)),
+            ("/raftlog.v1.Raft/AppendEntries", RequiredAccess::Membership),
+            ("/raftlog.v1.Raft/ReadHistory", RequiredAccess::Membership),
+            ("/raftlog.v1.Replicator/ReplicateLog", RequiredAccess::Membership),
+            (
+                "/raftlog.v1.Replicator/ReadOwnHistory",
+                RequiredAccess::Membership,
+            ),
+            ("/grpc.health.v1.Health/Check", RequiredAccess::Nothing),
             (
                 "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-                Needs::Nothing,
+                RequiredAccess::Nothing,
             ),
         ] {
-            assert_eq!(needs(path), expected, "{path}");
+            assert_eq!(required_access(path), expected, "{path}");
         }
     }
 

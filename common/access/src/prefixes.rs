@@ -4,9 +4,9 @@ use raftlog_proto::SUBJECT_BYTES_MAX;
 
 /// A set of subjects. The prefixes ascend, and none begins with another, so at most one matches a text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Prefixes(Vec<String>);
+pub(crate) struct SubjectPrefixSet(Vec<String>);
 
-impl FromIterator<String> for Prefixes {
+impl FromIterator<String> for SubjectPrefixSet {
     fn from_iter<I: IntoIterator<Item = String>>(given: I) -> Self {
         let mut prefixes = Vec::from_iter(given);
         prefixes.sort_unstable();
@@ -15,7 +15,7 @@ impl FromIterator<String> for Prefixes {
     }
 }
 
-impl Prefixes {
+impl SubjectPrefixSet {
     /// Whether the set has this subject, and so every subject with this prefix.
     pub(crate) fn cover(&self, text: &str) -> bool {
         let after = self.0.partition_point(|prefix| prefix.as_str() <= text);
@@ -38,7 +38,7 @@ impl Prefixes {
     }
 }
 
-/// The prefix that a refusal proposes for a client's text: up to its first `/` that does not lead to prefixes which the client has, because
+/// The prefix that a rejection proposes for a client's text: up to its first `/` that does not lead to prefixes which the client has, because
 /// that part is usually shared with other clients.
 pub(crate) fn proposed(text: &str, is_shared: impl Fn(&str) -> bool) -> &str {
     let text = &text[..text.floor_char_boundary(SUBJECT_BYTES_MAX)];
@@ -56,7 +56,7 @@ mod tests {
         for chosen in 0..1_u32 << (texts.len() - 1) {
             let given = (0..).zip(&texts[1..]).filter(|(bit, _)| chosen >> bit & 1 == 1);
             let given: Vec<&str> = given.map(|(_, text)| *text).collect();
-            let set: Prefixes = given.iter().rev().map(ToString::to_string).collect();
+            let set: SubjectPrefixSet = given.iter().rev().map(ToString::to_string).collect();
             for text in texts {
                 let expected = given.iter().any(|prefix| text.starts_with(prefix));
                 assert_eq!(set.cover(text), expected, "{given:?} {text}");
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_proposal_leaves_out_the_prefixes_of_other_tenants() {
-        let own = Prefixes::from_iter(["tenants/acme/".to_owned()]);
+        let own = SubjectPrefixSet::from_iter(["tenants/acme/".to_owned()]);
         let long = format!("x{}", "é".repeat(200));
         for (text, expected) in [
             ("globex/orders/1", "globex/"),

@@ -1,5 +1,5 @@
-//! The check of what a call of `OperationLog` asks for. A limited client is refused what is outside its prefixes. Nothing is left out
-//! silently, because `searched_through` would then vouch for operations that the client has not seen.
+//! Authorizes the filters of `OperationLog` calls. A limited client's request for anything outside its prefixes is rejected. Nothing is
+//! left out silently, because `searched_through` would then cover operations that the client has not seen.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -8,55 +8,58 @@ use raftlog_net::budget::Client;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
-use crate::identity::Identity;
-use crate::limits::Limits;
+use crate::identity::CallerIdentity;
+use crate::limits::PrefixAccessLimits;
 use crate::rules::Permission;
 
-/// How a replicator has to answer a call that has passed its check.
+/// How much a replicator may reveal in its response to an authorized call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Sight {
+pub enum ReadVisibility {
     /// The client may read everything.
     Full,
-    /// The filter is within the client's prefixes. The answer has no hashes, which would let the client test guesses about other subjects.
+    /// The filter is within the client's prefixes. The response has no hashes, which would let the client test guesses about other subjects.
     Limited,
-    /// As [`Sight::Limited`], but the call reads one operation by its index. The request has the client's prefixes, and is refused if the
+    /// As [`ReadVisibility::Limited`], but the call reads one operation by its index. The request has the client's prefixes, and is rejected if the
     /// operation has none of them.
     LimitedToOne,
 }
 
-/// The client of a call of `OperationLog`. The default is that of a port on which every client may do everything.
+/// Authorizes the reads of one `OperationLog` call. The default allows everything, for a port without access control.
 #[derive(Debug, Clone, Default)]
-pub struct Reader(Option<Arc<Reading>>);
+pub struct ReadAuthorizer(Option<Arc<ReadAuthorizerInner>>);
 
 #[derive(Debug)]
-struct Reading {
+struct ReadAuthorizerInner {
     client: Client,
-    limits: Option<Arc<Limits>>,
+    limits: Option<Arc<PrefixAccessLimits>>,
     /// The subjects and prefixes of the call, which is checked again when the rules change.
     filter: OnceLock<Vec<String>>,
 }
 
-impl Reader {
-    pub(crate) fn new(client: Client, limits: Option<Arc<Limits>>) -> Self {
-        Self(Some(Arc::new(Reading {
+impl ReadAuthorizer {
+    pub(crate) fn new(client: Client, limits: Option<Arc<PrefixAccessLimits>>) -> Self {
+        Self(Some(Arc::new(ReadAuthorizerInner {
             client,
             limits,
             filter: OnceLock::new(),
         })))
     }
 
-    /// The client of a request that has passed the guard.
+    /// The authorizer of a request that has passed the guard.
     pub fn of(extensions: &http::Extensions) -> Self {
         extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Stands for this client, which has connected `from` there, in the queues for memory.
-    pub fn client(&self, from: Option<SocketAddr>) -> Client {
+    /// The key by which memory budgets queue this client fairly. `from` is the address of its connection.
+    pub fn fairness_key(&self, from: Option<SocketAddr>) -> Client {
         let reading = self.0.as_ref();
-        reading.map_or_else(|| Identity::Anonymous.as_client(from), |reading| reading.client)
+        reading.map_or_else(
+            || CallerIdentity::Anonymous.fairness_key(from),
+            |reading| reading.client,
+        )
     }
 
-    fn limits(&self) -> Option<&Limits> {
+    fn limits(&self) -> Option<&PrefixAccessLimits> {
         self.0.as_ref()?.limits.as_deref()
     }
 
@@ -66,12 +69,13 @@ impl Reader {
     }
 
     /// How much the client may see in a call that asks for no operations.
-    pub fn sight(&self) -> Sight {
-        self.limits().map_or(Sight::Full, |_| Sight::Limited)
+    pub fn visibility(&self) -> ReadVisibility {
+        self.limits()
+            .map_or(ReadVisibility::Full, |_| ReadVisibility::Limited)
     }
 
     /// Checks a call that asks for these subjects and prefixes, or without any for all.
-    pub fn check(&self, subjects: &[String], prefixes: &[String]) -> Result<Sight, Status> {
+    pub fn check(&self, subjects: &[String], prefixes: &[String]) -> Result<ReadVisibility, Status> {
         if let Some(reading) = &self.0 {
             let texts = [subjects, prefixes].concat();
             if let Some(limits) = &reading.limits {
@@ -79,11 +83,11 @@ impl Reader {
             }
             reading.filter.get_or_init(|| texts);
         }
-        Ok(self.sight())
+        Ok(self.visibility())
     }
 
     /// Like [`Self::check`]. Only the replicator knows the subject of an index, so a limited client's request for one gets its prefixes.
-    pub fn check_read(&self, request: &mut ReadRequest) -> Result<Sight, Status> {
+    pub fn check_read(&self, request: &mut ReadRequest) -> Result<ReadVisibility, Status> {
         let has_filter = !(request.subjects.is_empty() && request.subject_prefixes.is_empty());
         let is_for_one = !has_filter && request.to_index == request.from_index.max(1);
         let Some(limits) = self.limits().filter(|_| is_for_one) else {
@@ -91,18 +95,20 @@ impl Reader {
         };
         request.subject_prefixes = limits.granted.prefixes(&[Permission::Read]);
         self.check(&[], &request.subject_prefixes)?;
-        Ok(Sight::LimitedToOne)
+        Ok(ReadVisibility::LimitedToOne)
     }
 
     /// Like [`Self::check`], for the list of subjects.
-    pub fn check_list(&self, request: &ListSubjectsRequest) -> Result<Sight, Status> {
+    pub fn check_list(&self, request: &ListSubjectsRequest) -> Result<ReadVisibility, Status> {
         self.check(&[], std::slice::from_ref(&request.prefix))
     }
 
-    /// Words a replicator's refusal of [`Sight::LimitedToOne`]. It is the same for all operations.
-    pub fn explain(&self, sight: Sight, failure: Status) -> Status {
+    /// Rewrites the message of a replicator's rejection under [`ReadVisibility::LimitedToOne`]. It is the same for all operations.
+    pub fn explain(&self, visibility: ReadVisibility, failure: Status) -> Status {
         match self.limits() {
-            Some(limits) if sight == Sight::LimitedToOne && failure.code() == Code::PermissionDenied => {
+            Some(limits)
+                if visibility == ReadVisibility::LimitedToOne && failure.code() == Code::PermissionDenied =>
+            {
                 limits
                     .audited(limits.needs_all(Permission::Read, "an operation outside the client's prefixes"))
             }

@@ -9,13 +9,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const GENERATION_MAX: usize = 50_000;
 
 /// Owners by session, both as hashes, which take less memory. Nobody outside this process can find two names with the same hash.
-type Generation = HashMap<u64, u64>;
+type SessionOwnerGeneration = HashMap<u64, u64>;
 
 /// The owners of the sessions that were opened last.
 #[derive(Debug, Default)]
 pub struct SessionOwners {
     hash: RandomState,
-    generations: Mutex<[Generation; 2]>,
+    generations: Mutex<[SessionOwnerGeneration; 2]>,
 }
 
 impl SessionOwners {
@@ -38,7 +38,7 @@ impl SessionOwners {
         opener.is_some_and(|opener| opener != self.hash.hash_one(owner))
     }
 
-    fn lock(&self) -> MutexGuard<'_, [Generation; 2]> {
+    fn lock(&self) -> MutexGuard<'_, [SessionOwnerGeneration; 2]> {
         self.generations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

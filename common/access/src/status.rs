@@ -1,16 +1,16 @@
-//! The parts of a status that tell of operations: their hashes, and the errors of executors, which may quote them.
+//! Redacts the parts of a status that reveal operations: their hashes, and the errors of executors, which may quote them.
 //!
 //! A status needs no permission, so a limited client could ask for it without its identity. While any rule has prefixes, only clients that
-//! may read everything get these parts: see [`Guard::hides_operations_from`](crate::Guard::hides_operations_from).
+//! may read everything get these parts: see [`AccessGuard::hides_operations_from`](crate::AccessGuard::hides_operations_from).
 
 use raftlog_proto::v1::{ExecutorStatus, NodeStatus};
 use serde_json::Value;
 
-/// Stands for the message of a failure.
+/// Replaces the message of a failure.
 pub const HIDDEN: &str =
     "the message needs the permission read without prefixes: see the logs of this member";
 
-/// Removes these parts from the status of a node.
+/// Redacts the status of a node.
 pub fn hide_in_node(status: &mut NodeStatus) {
     status.running_hash = 0;
     status.attributes_hash = 0;
@@ -28,7 +28,7 @@ pub fn hide_in_node(status: &mut NodeStatus) {
     }
 }
 
-/// Removes these parts from the status of an executor.
+/// Redacts the status of an executor.
 pub fn hide_in_executor(status: &mut ExecutorStatus) {
     // A name may be the key of a map, which comes from an operation.
     status.dropped_fields.fill("HIDDEN".to_owned());

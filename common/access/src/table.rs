@@ -1,39 +1,47 @@
 //! The access that each call gives a limited client, whose rules give it the permission for the call only for some prefixes.
 //!
-//! The guard refuses such a client every call and every route that has no row here, so a new way to read starts out closed.
+//! For such a client, the guard rejects every call and every route that has no row here, so a new way to read is denied by default.
 
 /// The access that a limited client gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gets {
-    /// A refusal.
+pub enum LimitedClientAccess {
+    /// A rejection.
     Nothing,
-    /// The data that concerns its own subjects, without hashes. The service has to apply the [`Limits`](crate::Limits) of the request.
+    /// The data that concerns its own subjects, without hashes. The service has to apply the [`PrefixAccessLimits`](crate::PrefixAccessLimits) of the request.
     OwnSubjects,
     /// The client gets its own consumers, while their filters are within its prefixes. The leader's replicator decides.
     OwnConsumers,
-    /// The status, without [what tells of operations](crate::status).
+    /// The [redacted](crate::status) status.
     PublicStatus,
 }
 
 /// A gRPC method.
 #[derive(Debug)]
-pub struct Row {
+pub struct MethodAccessRow {
     /// `SERVICE/METHOD`, in the package `raftlog.v1`.
     pub rpc: &'static str,
     /// The access that a limited client gets.
-    pub gets: Gets,
-    /// The routes of the HTTP API that stand for it, each with its method.
+    pub limited_access: LimitedClientAccess,
+    /// The routes of the HTTP API that map to this gRPC method, each with its HTTP method.
     pub routes: &'static [&'static str],
 }
 
-const fn row(rpc: &'static str, gets: Gets, routes: &'static [&'static str]) -> Row {
-    Row { rpc, gets, routes }
+const fn row(
+    rpc: &'static str,
+    limited_access: LimitedClientAccess,
+    routes: &'static [&'static str],
+) -> MethodAccessRow {
+    MethodAccessRow {
+        rpc,
+        limited_access,
+        routes,
+    }
 }
 
 /// Every method of the package, and every route.
 #[rustfmt::skip]
-pub static TABLE: &[Row] = {
-    use Gets::{Nothing, OwnConsumers, OwnSubjects, PublicStatus};
+pub static TABLE: &[MethodAccessRow] = {
+    use LimitedClientAccess::{Nothing, OwnConsumers, OwnSubjects, PublicStatus};
     &[
         row("Operations/Append", OwnSubjects, &["POST /v1/operations", "POST /v1/submissions", "POST /v1/cloudevents"]),
         row("Operations/OpenSession", OwnSubjects, &[]),
@@ -59,7 +67,7 @@ pub static TABLE: &[Row] = {
         row("Operations/SubmitClientRequest", Nothing, &[]),
         row("Operations/SubmitMany", Nothing, &[]),
         row("Operations/SubmitStream", Nothing, &[]),
-        // Their answers depend on all operations.
+        // Their responses depend on all operations.
         row("Operations/Query", Nothing, &["POST /v1/query"]),
         row("Cluster/ListParked", Nothing, &[]),
         row("ResultLog/GetResultHashes", Nothing, &[]),
@@ -100,11 +108,13 @@ pub static TABLE: &[Row] = {
 
 /// The access that a limited client gets from the method with this gRPC path. `request` is the method and path of HTTP, if the call came
 /// that way.
-pub(crate) fn gets(path: &str, request: Option<(&str, &str)>) -> Gets {
+pub(crate) fn limited_access(path: &str, request: Option<(&str, &str)>) -> LimitedClientAccess {
     let rpc = path.strip_prefix("/raftlog.v1.");
     let row = TABLE.iter().find(|row| Some(row.rpc) == rpc);
-    let has_route = |row: &&Row| request.is_none_or(|it| row.routes.iter().any(|route| is_for(it, route)));
-    row.filter(has_route).map_or(Gets::Nothing, |row| row.gets)
+    let has_route =
+        |row: &&MethodAccessRow| request.is_none_or(|it| row.routes.iter().any(|route| is_for(it, route)));
+    row.filter(has_route)
+        .map_or(LimitedClientAccess::Nothing, |row| row.limited_access)
 }
 
 fn is_for((method, path): (&str, &str), route: &str) -> bool {
@@ -155,16 +165,40 @@ mod tests {
     fn what_has_no_row_is_refused() {
         let read = "/raftlog.v1.OperationLog/Read";
         for (path, request, expected) in [
-            (read, None, Gets::OwnSubjects),
-            (read, Some(("GET", "/v1/operations/7")), Gets::OwnSubjects),
-            (read, Some(("HEAD", "/v1/operations")), Gets::OwnSubjects),
-            (read, Some(("GET", "/v1/operations/7/later")), Gets::Nothing),
-            (read, Some(("GET", "/v1")), Gets::Nothing),
-            (read, Some(("POST", "/v1/operations")), Gets::Nothing),
-            ("/raftlog.v1.OperationLog/Later", None, Gets::Nothing),
-            ("/raftlog.v2.OperationLog/Read", None, Gets::Nothing),
+            (read, None, LimitedClientAccess::OwnSubjects),
+            (
+                read,
+                Some(("GET", "/v1/operations/7")),
+                LimitedClientAccess::OwnSubjects,
+            ),
+            (
+                read,
+                Some(("HEAD", "/v1/operations")),
+                LimitedClientAccess::OwnSubjects,
+            ),
+            (
+                read,
+                Some(("GET", "/v1/operations/7/later")),
+                LimitedClientAccess::Nothing,
+            ),
+            (read, Some(("GET", "/v1")), LimitedClientAccess::Nothing),
+            (
+                read,
+                Some(("POST", "/v1/operations")),
+                LimitedClientAccess::Nothing,
+            ),
+            (
+                "/raftlog.v1.OperationLog/Later",
+                None,
+                LimitedClientAccess::Nothing,
+            ),
+            (
+                "/raftlog.v2.OperationLog/Read",
+                None,
+                LimitedClientAccess::Nothing,
+            ),
         ] {
-            assert_eq!(gets(path, request), expected, "{path} {request:?}");
+            assert_eq!(limited_access(path, request), expected, "{path} {request:?}");
         }
     }
 }

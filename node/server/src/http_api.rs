@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_access::{Identity, Sight};
+use raftlog_access::{CallerIdentity, ReadVisibility};
 use raftlog_http_api::{Backend, Client, Replicator};
 use raftlog_net::budget::Share;
 use raftlog_net::streams::{self, Slot};
@@ -100,7 +100,7 @@ impl Backend for HttpBackend {
             .await
     }
 
-    fn status(&self, client: Option<&Identity>) -> serde_json::Value {
+    fn status(&self, client: Option<&CallerIdentity>) -> serde_json::Value {
         self.probe.status_for(client)
     }
 
@@ -120,14 +120,19 @@ impl Replicator for Relay {
         Relay::slot(self, kind, address, client)
     }
 
-    async fn read(&self, slot: &Arc<Slot>, sight: Sight, request: &v1::ReadRequest) -> Result<Body, Status> {
+    async fn read(
+        &self,
+        slot: &Arc<Slot>,
+        sight: ReadVisibility,
+        request: &v1::ReadRequest,
+    ) -> Result<Body, Status> {
         self.stream("Read", sight, slot, request, None).await
     }
 
     async fn watch(
         &self,
         slot: &Arc<Slot>,
-        sight: Sight,
+        sight: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
         self.stream("Watch", sight, slot, request, None).await
@@ -136,7 +141,7 @@ impl Replicator for Relay {
     async fn list_subjects(
         &self,
         slot: &Arc<Slot>,
-        sight: Sight,
+        sight: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
         self.stream("ListSubjects", sight, slot, request, None).await

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessFiles, Guard};
+use raftlog_access::{AccessFiles, AccessGuard};
 use raftlog_http_api::Api;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, Connections};
@@ -152,14 +152,14 @@ pub(crate) async fn run_embedded(
 }
 
 /// Reads certificates and access rules.
-fn open_guard(config: &Config) -> anyhow::Result<(Security, Guard)> {
+fn open_guard(config: &Config) -> anyhow::Result<(Security, AccessGuard)> {
     let security = Security::new(config.tls_files.clone(), config.tls_modes);
     let access = AccessFiles {
         rules: config.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: true,
     };
-    let guard = Guard::open(security.clone(), access)?;
+    let guard = AccessGuard::open(security.clone(), access)?;
     Ok((security, guard))
 }
 
@@ -293,7 +293,7 @@ struct Running {
 /// The values that almost every part needs. Clones share them.
 #[derive(Clone)]
 struct Shared {
-    guard: Guard,
+    guard: AccessGuard,
     config: Arc<Config>,
     core: Handle,
     addresses: Arc<Addresses>,
@@ -314,7 +314,7 @@ struct Engine {
 
 fn start(
     config: &Arc<Config>,
-    guard: Guard,
+    guard: AccessGuard,
     security: Security,
     node: Node,
     disk: FileDisk,
@@ -399,7 +399,7 @@ fn start(
             shared.lifecycle.clone(),
             config.replicator_name.clone(),
         )),
-        tokio::spawn(shared.guard.clone().follow()),
+        tokio::spawn(shared.guard.clone().watch_files()),
         tokio::spawn(Arc::clone(&shared.comparer).run(VerdictFile::within(&config.data_dir))),
         tokio::spawn(announcer(&shared).run()),
         tokio::spawn(look_up::run(shared.core.clone(), Arc::clone(&shared.addresses))),

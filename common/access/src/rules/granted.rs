@@ -2,35 +2,35 @@
 
 use std::sync::Arc;
 
-use super::{Permission, Permissions, Principal, Scalar};
-use crate::identity::Identity;
-use crate::prefixes::{Prefixes, proposed};
+use super::{AccessPrincipal, Permission, PermissionSet, YamlScalar};
+use crate::identity::CallerIdentity;
+use crate::prefixes::{SubjectPrefixSet, proposed};
 
 /// The permissions that a rule can limit.
 pub(super) const LIMITABLE: [Permission; 3] = [Permission::Submit, Permission::Read, Permission::Consume];
 
 /// The prefixes that all rules give one name, in the order of [`LIMITABLE`].
-pub(super) type ByPermission = [Prefixes; 3];
+pub(super) type PrefixesByPermission = [SubjectPrefixSet; 3];
 
-/// Everything that the rules give a client. They add up.
+/// The union of the permissions that all rules grant a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Granted {
-    /// The name for a rule that a refusal proposes.
-    pub(super) who: Option<Principal>,
-    pub(crate) unlimited: Permissions,
+pub(crate) struct GrantedPermissions {
+    /// The name for a rule that a rejection proposes.
+    pub(super) who: Option<AccessPrincipal>,
+    pub(crate) unlimited: PermissionSet,
     /// The prefixes to which permissions are limited, with an item for each name of the client that has a rule with prefixes.
-    pub(super) limited: Vec<Arc<ByPermission>>,
+    pub(super) limited: Vec<Arc<PrefixesByPermission>>,
 }
 
-impl Granted {
+impl GrantedPermissions {
     /// The permissions that a client has without access rules.
     pub(crate) const ALL: Self = Self {
         who: None,
-        unlimited: Permissions::ALL,
+        unlimited: PermissionSet::ALL,
         limited: Vec::new(),
     };
 
-    fn sets(&self, permission: Permission) -> impl Iterator<Item = &Prefixes> {
+    fn sets(&self, permission: Permission) -> impl Iterator<Item = &SubjectPrefixSet> {
         let at = LIMITABLE.iter().position(|it| *it == permission);
         self.limited.iter().filter_map(move |sets| sets.get(at?))
     }
@@ -44,12 +44,15 @@ impl Granted {
     fn common(&self, permissions: &[Permission]) -> impl Iterator<Item = &String> {
         let sets = permissions.iter().flat_map(|permission| self.sets(*permission));
         let has_all = |prefix: &&String| permissions.iter().all(|it| self.covers(*it, prefix));
-        sets.flat_map(Prefixes::iter).filter(has_all)
+        sets.flat_map(SubjectPrefixSet::iter).filter(has_all)
     }
 
     /// The subjects for which the client has all these permissions, unless it has them for all subjects.
     pub(crate) fn prefixes(&self, permissions: &[Permission]) -> Vec<String> {
-        self.common(permissions).cloned().collect::<Prefixes>().into_vec()
+        self.common(permissions)
+            .cloned()
+            .collect::<SubjectPrefixSet>()
+            .into_vec()
     }
 
     /// Whether a rule with prefixes has a part in giving the client all these permissions for some subject.
@@ -73,7 +76,7 @@ impl Granted {
         permissions: &[Permission],
         prefixes: impl Iterator<Item = &'a str>,
     ) -> String {
-        let list: Vec<String> = prefixes.map(|prefix| Scalar(prefix).to_string()).collect();
+        let list: Vec<String> = prefixes.map(|prefix| YamlScalar(prefix).to_string()).collect();
         let prefixes = if list.is_empty() {
             String::new()
         } else {
@@ -87,8 +90,8 @@ impl Granted {
         format!("{{who: {who}, may: [{}]{prefixes}}}", may.join(", "))
     }
 
-    /// Why the client is refused something that no rule with prefixes allows.
-    pub(crate) fn needs_all(&self, identity: &Identity, needed: Permission, what: &str) -> String {
+    /// The rejection message for a request that no rule with prefixes can allow.
+    pub(crate) fn needs_all(&self, identity: &CallerIdentity, needed: Permission, what: &str) -> String {
         format!(
             "{what} needs the permission {needed} for all subjects, and {identity} has it only for some prefixes: the access rule {} \
              would allow it",

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use raftlog_tls::Mode;
 use serde::Deserialize;
 
-use crate::identity::Identity;
-use crate::table::Gets;
-pub(crate) use granted::Granted;
-use granted::{ByPermission, LIMITABLE};
+use crate::identity::CallerIdentity;
+use crate::table::LimitedClientAccess;
+pub(crate) use granted::GrantedPermissions;
+use granted::{LIMITABLE, PrefixesByPermission};
 
 /// Maximum number of rules in a file.
 const RULES_MAX: usize = 1_000;
@@ -53,9 +53,9 @@ impl fmt::Display for Permission {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Permissions(u8);
+pub(crate) struct PermissionSet(u8);
 
-impl Permissions {
+impl PermissionSet {
     pub(crate) const ALL: Self = Self(Permission::Admin as u8 | Permission::Erase as u8);
 
     fn of(permissions: &[Permission]) -> Self {
@@ -85,7 +85,7 @@ pub(crate) struct AccessFile {
     #[serde(default, deserialize_with = "present")]
     anonymous: Option<Vec<Permission>>,
     #[serde(default, deserialize_with = "present")]
-    rules: Option<Vec<Rule>>,
+    rules: Option<Vec<AccessFileRule>>,
     /// Accept tokens of Kubernetes service accounts.
     #[serde(default)]
     pub(crate) tokens: Option<TokenSettings>,
@@ -108,7 +108,7 @@ pub(crate) struct TokenSettings {
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Rule {
+struct AccessFileRule {
     who: PrincipalFields,
     may: Vec<Permission>,
     #[serde(default)]
@@ -132,14 +132,14 @@ struct PrincipalFields {
 
 /// A name by which a rule selects identities.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Principal {
+enum AccessPrincipal {
     ServiceAccount(String),
     CommonName(String),
     DnsName(String),
     Uri(String),
 }
 
-impl Principal {
+impl AccessPrincipal {
     fn of(fields: PrincipalFields) -> Option<Self> {
         let PrincipalFields {
             service_account,
@@ -168,11 +168,11 @@ impl Principal {
         }
     }
 
-    fn names(identity: &Identity) -> Vec<Self> {
+    fn names(identity: &CallerIdentity) -> Vec<Self> {
         match identity {
-            Identity::Anonymous | Identity::Member => Vec::new(),
-            Identity::ServiceAccount(name) => vec![Self::ServiceAccount(name.clone())],
-            Identity::Certificate {
+            CallerIdentity::Anonymous | CallerIdentity::Member => Vec::new(),
+            CallerIdentity::ServiceAccount(name) => vec![Self::ServiceAccount(name.clone())],
+            CallerIdentity::Certificate {
                 common_name,
                 dns_names,
                 uris,
@@ -189,7 +189,7 @@ impl Principal {
 }
 
 /// Writes the principal as the access file does.
-impl fmt::Display for Principal {
+impl fmt::Display for AccessPrincipal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (field, value) = match self {
             Self::ServiceAccount(value) => ("serviceAccount", value),
@@ -197,14 +197,14 @@ impl fmt::Display for Principal {
             Self::DnsName(value) => ("dnsName", value),
             Self::Uri(value) => ("uri", value),
         };
-        write!(formatter, "{{{field}: {}}}", Scalar(value))
+        write!(formatter, "{{{field}: {}}}", YamlScalar(value))
     }
 }
 
-/// A text as in the file: in quotes, unless it is plain.
-struct Scalar<'a>(&'a str);
+/// Displays a string as a YAML scalar: in quotes, unless it is plain.
+struct YamlScalar<'a>(&'a str);
 
-impl fmt::Display for Scalar<'_> {
+impl fmt::Display for YamlScalar<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte);
         if !self.0.is_empty() && self.0.bytes().all(is_plain) {
@@ -217,17 +217,17 @@ impl fmt::Display for Scalar<'_> {
 
 /// The permissions of all identities.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules {
-    anonymous: Permissions,
+pub struct AccessRules {
+    anonymous: PermissionSet,
     /// The permissions that rules without prefixes grant.
-    principals: HashMap<Principal, Permissions>,
+    principals: HashMap<AccessPrincipal, PermissionSet>,
     /// The permissions that rules with prefixes grant, with those prefixes.
-    limited: HashMap<Principal, Arc<ByPermission>>,
+    limited: HashMap<AccessPrincipal, Arc<PrefixesByPermission>>,
 }
 
 /// A call that the rules do not allow. The text says which rule would allow it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Denied {
+pub(crate) enum AccessRejection {
     /// The client has to show an identity.
     Unauthenticated(String),
     /// The client has no such permission.
@@ -236,17 +236,17 @@ pub(crate) enum Denied {
 
 /// A mistake in an access file. Rules are numbered from 1.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidRules {
-    /// It cannot be parsed, and may be a secret that was given by mistake.
+pub enum AccessFileError {
+    /// The file cannot be parsed, and may be a secret that was given by mistake.
     #[error("it contains a key or token: give the file with the rules")]
     Secret,
-    /// It cannot be parsed: the first line of the parser's error.
+    /// The file cannot be parsed: the first line of the parser's error.
     #[error("{0}")]
     Syntax(String),
-    /// It is empty, perhaps because it is being written.
+    /// The file is empty, perhaps because it is being written.
     #[error("it is empty: write {{}} to allow everything to everyone")]
     Empty,
-    /// It has this many rules.
+    /// The file has this many rules, which exceeds the limit.
     #[error("it has {0} rules; the maximum is {RULES_MAX}")]
     TooMany(usize),
     /// A rule is limited in a way that only a later version knows.
@@ -274,48 +274,48 @@ pub enum InvalidRules {
 
 impl AccessFile {
     /// Parses the file. The error says what to correct.
-    pub(crate) fn parse(text: &str) -> Result<Self, InvalidRules> {
+    pub(crate) fn parse(text: &str) -> Result<Self, AccessFileError> {
         let file: Option<Self> = serde_saphyr::from_str(text).map_err(|error| {
             // The parser quotes what it does not understand.
             if raftlog_tls::secrets::contains_secret(text) {
-                return InvalidRules::Secret;
+                return AccessFileError::Secret;
             }
-            InvalidRules::Syntax(error.to_string().lines().next().unwrap_or_default().to_owned())
+            AccessFileError::Syntax(error.to_string().lines().next().unwrap_or_default().to_owned())
         })?;
         // The file may just be being written.
-        file.ok_or(InvalidRules::Empty)
+        file.ok_or(AccessFileError::Empty)
     }
 
     /// The rules; `None` if the file has none, so that every client may do everything.
-    pub(crate) fn rules(&self) -> Result<Option<Rules>, InvalidRules> {
+    pub(crate) fn rules(&self) -> Result<Option<AccessRules>, AccessFileError> {
         if self.anonymous.is_none() && self.rules.is_none() {
             return Ok(None);
         }
         let given = self.rules.as_deref().unwrap_or_default();
         if given.len() > RULES_MAX {
-            return Err(InvalidRules::TooMany(given.len()));
+            return Err(AccessFileError::TooMany(given.len()));
         }
-        let mut principals: HashMap<Principal, Permissions> = HashMap::new();
-        let mut limited: HashMap<Principal, [Vec<String>; 3]> = HashMap::new();
+        let mut principals: HashMap<AccessPrincipal, PermissionSet> = HashMap::new();
+        let mut limited: HashMap<AccessPrincipal, [Vec<String>; 3]> = HashMap::new();
         for (number, rule) in (1..).zip(given) {
             if rule.keys.is_some() {
-                return Err(InvalidRules::Keys(number));
+                return Err(AccessFileError::Keys(number));
             }
-            let principal = Principal::of(rule.who.clone()).ok_or(InvalidRules::Who(number))?;
-            if let Principal::ServiceAccount(name) = &principal
+            let principal = AccessPrincipal::of(rule.who.clone()).ok_or(AccessFileError::Who(number))?;
+            if let AccessPrincipal::ServiceAccount(name) = &principal
                 && !is_service_account(name)
             {
-                return Err(InvalidRules::ServiceAccount(number, name.clone()));
+                return Err(AccessFileError::ServiceAccount(number, name.clone()));
             }
             let Some(prefixes) = &rule.prefixes else {
-                principals.entry(principal).or_default().0 |= Permissions::of(&rule.may).0;
+                principals.entry(principal).or_default().0 |= PermissionSet::of(&rule.may).0;
                 continue;
             };
             if prefixes.is_empty() || prefixes.iter().any(String::is_empty) {
-                return Err(InvalidRules::EmptyPrefix(number));
+                return Err(AccessFileError::EmptyPrefix(number));
             }
             if let Some(permission) = rule.may.iter().find(|it| !LIMITABLE.contains(it)) {
-                return Err(InvalidRules::NotLimitable(number, *permission));
+                return Err(AccessFileError::NotLimitable(number, *permission));
             }
             for (permission, list) in LIMITABLE.iter().zip(limited.entry(principal).or_default()) {
                 if rule.may.contains(permission) {
@@ -326,33 +326,33 @@ impl AccessFile {
         let limited = limited
             .into_iter()
             .map(|(name, lists)| (name, Arc::new(lists.map(FromIterator::from_iter))));
-        Ok(Some(Rules {
-            anonymous: Permissions::of(self.anonymous.as_deref().unwrap_or_default()),
+        Ok(Some(AccessRules {
+            anonymous: PermissionSet::of(self.anonymous.as_deref().unwrap_or_default()),
             principals,
             limited: limited.collect(),
         }))
     }
 
-    /// Where the rules of this file allow more or less than they seem to. There is at most one line of each kind for a rule.
-    pub(crate) fn warnings(&self, rules: &Rules) -> Vec<String> {
+    /// Warnings about rules that allow more or less than they seem to. There is at most one line of each kind for a rule.
+    pub(crate) fn warnings(&self, rules: &AccessRules) -> Vec<String> {
         let mut warnings = Vec::new();
         for (number, rule) in (1..).zip(self.rules.iter().flatten()) {
             let Some(prefixes) = &rule.prefixes else { continue };
             if let Some(open) = prefixes.iter().find(|it| it.ends_with(char::is_alphanumeric)) {
                 warnings.push(format!(
                     "Access rule {number} has the prefix {}, which also matches {}: end it with a separator, as in {}",
-                    Scalar(open),
-                    Scalar(&format!("{open}0")),
-                    Scalar(&format!("{open}/"))
+                    YamlScalar(open),
+                    YamlScalar(&format!("{open}0")),
+                    YamlScalar(&format!("{open}/"))
                 ));
             }
             if let Some(wild) = prefixes.iter().find(|it| it.contains('*') || it.ends_with('>')) {
                 warnings.push(format!(
                     "Access rule {number} has the prefix {}, but * and > are not wildcards: give only the text before them",
-                    Scalar(wild)
+                    YamlScalar(wild)
                 ));
             }
-            let own = Principal::of(rule.who.clone()).and_then(|name| rules.principals.get(&name));
+            let own = AccessPrincipal::of(rule.who.clone()).and_then(|name| rules.principals.get(&name));
             let is_unlimited =
                 |it: &&Permission| rules.allow_anonymous(**it) || own.is_some_and(|own| own.include(**it));
             if let Some(permission) = rule.may.iter().find(is_unlimited) {
@@ -367,10 +367,10 @@ impl AccessFile {
 }
 
 /// All names of a client's certificate, each in the form of a submitter.
-pub(crate) fn certificate_names(identity: &Identity) -> Vec<String> {
-    Principal::names(identity)
+pub(crate) fn certificate_names(identity: &CallerIdentity) -> Vec<String> {
+    AccessPrincipal::names(identity)
         .iter()
-        .filter_map(Principal::as_certificate_name)
+        .filter_map(AccessPrincipal::as_certificate_name)
         .collect()
 }
 
@@ -379,7 +379,7 @@ fn is_service_account(name: &str) -> bool {
     parts.len() == 2 && parts.iter().all(|part| !part.is_empty())
 }
 
-impl Rules {
+impl AccessRules {
     /// Whether every client has the permission.
     pub fn allow_anonymous(&self, permission: Permission) -> bool {
         self.anonymous.include(permission)
@@ -391,10 +391,10 @@ impl Rules {
     }
 
     /// All permissions of an identity.
-    pub(crate) fn granted(&self, identity: &Identity) -> Granted {
-        let names = Principal::names(identity);
+    pub(crate) fn granted(&self, identity: &CallerIdentity) -> GrantedPermissions {
+        let names = AccessPrincipal::names(identity);
         let limited = names.iter().filter_map(|name| self.limited.get(name));
-        Granted {
+        GrantedPermissions {
             unlimited: self.of_names(identity, &names),
             limited: limited.cloned().collect(),
             who: self.name_to_propose(&names).cloned(),
@@ -402,17 +402,17 @@ impl Rules {
     }
 
     /// Other clients may have the same common name. So a proposed rule prefers another name that the rules know the client by.
-    fn name_to_propose<'a>(&self, names: &'a [Principal]) -> Option<&'a Principal> {
+    fn name_to_propose<'a>(&self, names: &'a [AccessPrincipal]) -> Option<&'a AccessPrincipal> {
         let mut others = names
             .iter()
-            .filter(|name| !matches!(name, Principal::CommonName(_)));
+            .filter(|name| !matches!(name, AccessPrincipal::CommonName(_)));
         let known = others.find(|name| self.principals.contains_key(name) || self.limited.contains_key(name));
         known.or(names.first())
     }
 
     /// The names of a certificate to which a rule gives a permission that a worker needs.
-    pub(crate) fn names_to_consume(&self, identity: &Identity) -> Vec<String> {
-        let gives = |name: &Principal, permission: Permission| {
+    pub(crate) fn names_to_consume(&self, identity: &CallerIdentity) -> Vec<String> {
+        let gives = |name: &AccessPrincipal, permission: Permission| {
             let mut limited = LIMITABLE
                 .iter()
                 .zip(self.limited.get(name).into_iter().flat_map(|sets| sets.iter()));
@@ -421,35 +421,35 @@ impl Rules {
                 .is_some_and(|given| given.include(permission))
                 || limited.any(|(given, prefixes)| *given == permission && prefixes.iter().next().is_some())
         };
-        let names = Principal::names(identity);
+        let names = AccessPrincipal::names(identity);
         let names = names
             .iter()
             .filter(|name| TO_CONSUME.iter().any(|needed| gives(name, *needed)));
-        names.filter_map(Principal::as_certificate_name).collect()
+        names.filter_map(AccessPrincipal::as_certificate_name).collect()
     }
 
     /// The permissions that an identity has for all subjects.
-    pub(crate) fn of(&self, identity: &Identity) -> Permissions {
-        self.of_names(identity, &Principal::names(identity))
+    pub(crate) fn of(&self, identity: &CallerIdentity) -> PermissionSet {
+        self.of_names(identity, &AccessPrincipal::names(identity))
     }
 
-    fn of_names(&self, identity: &Identity, names: &[Principal]) -> Permissions {
-        if *identity == Identity::Member {
-            return Permissions::ALL;
+    fn of_names(&self, identity: &CallerIdentity, names: &[AccessPrincipal]) -> PermissionSet {
+        if *identity == CallerIdentity::Member {
+            return PermissionSet::ALL;
         }
         let granted = names.iter().filter_map(|name| self.principals.get(name));
-        granted.fold(self.anonymous, |all, more| Permissions(all.0 | more.0))
+        granted.fold(self.anonymous, |all, more| PermissionSet(all.0 | more.0))
     }
 
     /// Checks that the identity has the permission that a method needs. Returns its permissions if it has that one only for some prefixes.
     /// `gets` says what the method gives such a client.
     pub(crate) fn check(
         &self,
-        identity: &Identity,
+        identity: &CallerIdentity,
         needed: Permission,
         method: &str,
-        gets: impl FnOnce() -> Gets,
-    ) -> Result<Option<Granted>, Denied> {
+        gets: impl FnOnce() -> LimitedClientAccess,
+    ) -> Result<Option<GrantedPermissions>, AccessRejection> {
         let all: &[Permission] = if needed == Permission::Consume {
             &TO_CONSUME
         } else {
@@ -464,10 +464,10 @@ impl Rules {
         };
         let granted = self.granted(identity);
         let why = match gets() {
-            Gets::OwnSubjects if granted.has_prefixes(all) => return Ok(Some(granted)),
+            LimitedClientAccess::OwnSubjects if granted.has_prefixes(all) => return Ok(Some(granted)),
             // The leader applies its rules anew to each of these calls.
-            Gets::OwnConsumers if granted.has_prefixes(&TO_CONSUME) => return Ok(None),
-            Gets::OwnConsumers
+            LimitedClientAccess::OwnConsumers if granted.has_prefixes(&TO_CONSUME) => return Ok(None),
+            LimitedClientAccess::OwnConsumers
                 if let Some(own) = TO_CONSUME.iter().find_map(|it| granted.prefixes(&[*it]).pop()) =>
             {
                 format!(
@@ -482,12 +482,12 @@ impl Rules {
                 granted.rule(&[lacking], "")
             ),
             _ => {
-                return Err(Denied::Unauthenticated(format!(
+                return Err(AccessRejection::Unauthenticated(format!(
                     "{method} needs the permission {lacking}: show a certificate of the client CA (--cert, --key) or a token \
                      (--token-file), or allow it to everyone with anonymous: [{lacking}] in the access rules"
                 )));
             }
         };
-        Err(Denied::Forbidden(why))
+        Err(AccessRejection::Forbidden(why))
     }
 }

@@ -10,8 +10,8 @@ rules:
   - {who: {uri: 'spiffe://shop/backup'}, may: [backup, consume]}
 ";
 
-fn certificate(common_name: &str, uri: &str) -> Identity {
-    Identity::Certificate {
+fn certificate(common_name: &str, uri: &str) -> CallerIdentity {
+    CallerIdentity::Certificate {
         common_name: Some(common_name.to_owned()),
         dns_names: Vec::new(),
         uris: vec![uri.to_owned()],
@@ -21,10 +21,10 @@ fn certificate(common_name: &str, uri: &str) -> Identity {
 #[test]
 fn permissions_follow_from_any_name_of_an_identity() {
     let rules = AccessFile::parse(FILE).unwrap().rules().unwrap().unwrap();
-    let checkout = Identity::ServiceAccount("shop/checkout".to_owned());
+    let checkout = CallerIdentity::ServiceAccount("shop/checkout".to_owned());
     for (identity, permission, allowed) in [
-        (Identity::Anonymous, Permission::Read, true),
-        (Identity::Anonymous, Permission::Submit, false),
+        (CallerIdentity::Anonymous, Permission::Read, true),
+        (CallerIdentity::Anonymous, Permission::Submit, false),
         (checkout.clone(), Permission::Submit, true),
         (checkout.clone(), Permission::Read, true),
         (checkout, Permission::Admin, false),
@@ -35,9 +35,9 @@ fn permissions_follow_from_any_name_of_an_identity() {
             true,
         ),
         (certificate("shop/checkout", "x"), Permission::Submit, false),
-        (Identity::Member, Permission::Admin, true),
+        (CallerIdentity::Member, Permission::Admin, true),
     ] {
-        let checked = rules.check(&identity, permission, "X", || Gets::Nothing);
+        let checked = rules.check(&identity, permission, "X", || LimitedClientAccess::Nothing);
         assert_eq!(checked.is_ok(), allowed, "{identity} {permission}: {checked:?}");
     }
 }
@@ -52,11 +52,13 @@ fn consume_counts_only_together_with_read() {
     ] {
         let rules = AccessFile::parse(&file).unwrap().rules().unwrap().unwrap();
         match (
-            rules.check(&worker, Permission::Consume, "Pull", || Gets::Nothing),
+            rules.check(&worker, Permission::Consume, "Pull", || {
+                LimitedClientAccess::Nothing
+            }),
             lacks,
         ) {
             (Ok(None), None) => {}
-            (Err(Denied::Forbidden(text)), Some(lacks)) if text.contains(lacks) => {}
+            (Err(AccessRejection::Forbidden(text)), Some(lacks)) if text.contains(lacks) => {}
             (checked, _) => panic!("{file}: {checked:?}"),
         }
     }
@@ -69,19 +71,25 @@ fn refusals_name_the_rule_that_would_allow_the_call() {
         &certificate("a\nb", "x"),
         Permission::Submit,
         "OpenSession",
-        || Gets::Nothing,
+        || LimitedClientAccess::Nothing,
     );
-    let Err(Denied::Forbidden(text)) = checked else {
+    let Err(AccessRejection::Forbidden(text)) = checked else {
         panic!("{checked:?}");
     };
     assert!(
         text.contains(r#"{who: {commonName: "a\nb"}, may: [submit]}"#),
         "{text}"
     );
-    let checked = rules.check(&Identity::Anonymous, Permission::Submit, "OpenSession", || {
-        Gets::Nothing
-    });
-    assert!(matches!(checked, Err(Denied::Unauthenticated(_))), "{checked:?}");
+    let checked = rules.check(
+        &CallerIdentity::Anonymous,
+        Permission::Submit,
+        "OpenSession",
+        || LimitedClientAccess::Nothing,
+    );
+    assert!(
+        matches!(checked, Err(AccessRejection::Unauthenticated(_))),
+        "{checked:?}"
+    );
 }
 
 #[test]
@@ -167,7 +175,7 @@ rules:
   - {who: {uri: auditor}, may: [read]}
 ";
 
-fn shared() -> Rules {
+fn shared() -> AccessRules {
     AccessFile::parse(SHARED).unwrap().rules().unwrap().unwrap()
 }
 
@@ -191,26 +199,26 @@ fn a_limited_client_passes_only_where_the_table_says_so() {
     use Permission::{Admin, Consume, Read, Submit};
     let to_consume = "{who: {commonName: acme}, may: [consume, read], prefixes: [shared/acme/]}";
     for (uri, needed, gets, expected) in [
-        ("x", Submit, Gets::OwnSubjects, Ok(true)),
-        ("auditor", Submit, Gets::OwnSubjects, Ok(true)),
-        ("auditor", Read, Gets::Nothing, Ok(false)),
-        ("worker", Read, Gets::OwnConsumers, Ok(false)),
+        ("x", Submit, LimitedClientAccess::OwnSubjects, Ok(true)),
+        ("auditor", Submit, LimitedClientAccess::OwnSubjects, Ok(true)),
+        ("auditor", Read, LimitedClientAccess::Nothing, Ok(false)),
+        ("worker", Read, LimitedClientAccess::OwnConsumers, Ok(false)),
         (
             "x",
             Read,
-            Gets::Nothing,
+            LimitedClientAccess::Nothing,
             Err("{who: {commonName: acme}, may: [read]}"),
         ),
-        ("x", Admin, Gets::OwnSubjects, Err("may: [admin]}")),
-        ("x", Read, Gets::OwnConsumers, Err(to_consume)),
-        ("x", Consume, Gets::OwnConsumers, Err(to_consume)),
+        ("x", Admin, LimitedClientAccess::OwnSubjects, Err("may: [admin]}")),
+        ("x", Read, LimitedClientAccess::OwnConsumers, Err(to_consume)),
+        ("x", Consume, LimitedClientAccess::OwnConsumers, Err(to_consume)),
     ] {
         match (
             shared().check(&certificate("acme", uri), needed, "X", || gets),
             expected,
         ) {
             (Ok(granted), Ok(is_limited)) if granted.is_some() == is_limited => {}
-            (Err(Denied::Forbidden(text)), Err(rule)) if text.contains(rule) => {}
+            (Err(AccessRejection::Forbidden(text)), Err(rule)) if text.contains(rule) => {}
             (checked, _) => panic!("{uri} {needed} {gets:?}: {checked:?}"),
         }
     }

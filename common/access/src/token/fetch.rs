@@ -15,25 +15,25 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
 
-use super::issuer::Published;
+use super::issuer::PublishedIssuerKeys;
 
 /// The directory in which a pod finds its `token` and `ca.crt` for the API server.
 const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// A name in the certificate of most API servers. Kubernetes only guarantees the host in `KUBERNETES_SERVICE_HOST`.
 const USUAL_NAME: &str = "kubernetes.default.svc";
-/// Limit on an answer, in bytes.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Limit on a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Time limit for both requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Deserialize)]
-struct Discovery {
+struct OidcDiscovery {
     issuer: String,
 }
 
 /// The API server, as Kubernetes describes it to a pod.
 #[derive(Debug, Clone)]
-pub(super) struct ApiServer {
+pub(super) struct InClusterApiServer {
     /// A name or an address, without brackets.
     pub(super) host: String,
     pub(super) port: u16,
@@ -41,7 +41,7 @@ pub(super) struct ApiServer {
     pub(super) credentials: PathBuf,
 }
 
-impl ApiServer {
+impl InClusterApiServer {
     /// Fails outside a pod.
     pub(super) fn of_pod() -> anyhow::Result<Self> {
         let variable = |name: &str| {
@@ -58,12 +58,12 @@ impl ApiServer {
     }
 
     /// Fetches the issuer and its keys.
-    pub(super) async fn fetch(&self) -> anyhow::Result<Published> {
-        let fetched = tokio::time::timeout(TIMEOUT, self.ask()).await;
+    pub(super) async fn fetch(&self) -> anyhow::Result<PublishedIssuerKeys> {
+        let fetched = tokio::time::timeout(TIMEOUT, self.request_keys()).await;
         fetched.unwrap_or_else(|_| Err(anyhow!("the API server does not answer")))
     }
 
-    async fn ask(&self) -> anyhow::Result<Published> {
+    async fn request_keys(&self) -> anyhow::Result<PublishedIssuerKeys> {
         let file = self.credentials.join("token");
         let token = fs::read(&file).map_err(|error| anyhow!("cannot read {}: {error}", file.display()))?;
         let token = String::from_utf8_lossy(&saved::decode(&token)).trim().to_owned();
@@ -84,8 +84,8 @@ impl ApiServer {
         };
         let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
         let (mut requests, connection) = handshake.map_err(|error| failed(&error))?;
-        let answers = async {
-            let Discovery { issuer } = get(
+        let responses = async {
+            let OidcDiscovery { issuer } = get(
                 &mut requests,
                 &origin,
                 "/.well-known/openid-configuration",
@@ -93,11 +93,11 @@ impl ApiServer {
             )
             .await?;
             let keys = get(&mut requests, &origin, "/openid/v1/jwks", &token).await?;
-            Ok(Published { issuer, keys })
+            Ok(PublishedIssuerKeys { issuer, keys })
         };
         // The connection ends with `requests`, also if this is cancelled.
         tokio::spawn(connection);
-        answers.await
+        responses.await
     }
 
     /// Connects to a server whose certificate has this name.
@@ -125,7 +125,7 @@ async fn get<T: DeserializeOwned>(
     if !response.status().is_success() {
         bail!("the API server refuses {path}: {}", response.status());
     }
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await;
     let body = body.map_err(|error| failed(&error))?.to_bytes();

@@ -1,4 +1,4 @@
-//! The check of a token. Pure.
+//! Verifies tokens. Pure.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use raftlog_time::UnixMicros;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::identity::Identity;
+use crate::identity::CallerIdentity;
 
 /// Limit on a token, in bytes.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -25,14 +25,14 @@ const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
 /// The issuer of tokens and its keys, as the API server publishes them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Published {
+pub(crate) struct PublishedIssuerKeys {
     pub(super) issuer: String,
-    pub(super) keys: KeySet,
+    pub(super) keys: JsonWebKeySet,
 }
 
 /// A JSON Web Key Set.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct KeySet {
+pub(super) struct JsonWebKeySet {
     #[serde(deserialize_with = "readable")]
     pub(super) keys: Vec<Jwk>,
 }
@@ -44,7 +44,7 @@ fn readable<'de, D: Deserializer<'de>>(keys: D) -> Result<Vec<Jwk>, D::Error> {
 }
 
 /// The issuer of tokens, with its keys by their ID.
-pub(crate) struct Issuer {
+pub(crate) struct TokenIssuer {
     name: String,
     /// The previous name of the issuer, and the time until which that name is accepted.
     former: Option<(String, u64)>,
@@ -54,15 +54,15 @@ pub(crate) struct Issuer {
 /// The claims of a token that was accepted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct VerifiedToken {
-    pub(crate) identity: Identity,
+    pub(crate) identity: CallerIdentity,
     pub(crate) audience: String,
-    /// From this time on, the token is refused.
+    /// From this time on, the token is rejected.
     pub(crate) expiry: UnixMicros,
 }
 
 /// Why a token is not accepted.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum TokenVerifyError {
     /// The issuer may have a new key.
     UnknownKey,
     /// A key of the issuer has signed it under another name, which may be new.
@@ -74,15 +74,15 @@ pub(crate) enum Failure {
 /// The validation reports missing claims.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Claims {
+struct TokenClaims {
     sub: String,
     exp: u64,
     nbf: Option<u64>,
 }
 
-impl Issuer {
+impl TokenIssuer {
     /// Keys of unknown kinds are left out.
-    pub(crate) fn new(published: &Published) -> Self {
+    pub(crate) fn new(published: &PublishedIssuerKeys) -> Self {
         let keys = published.keys.keys.iter().filter_map(|key| {
             let decoding = DecodingKey::from_jwk(key).ok()?;
             Some((key.common.key_id.clone()?, (algorithm(key)?, decoding)))
@@ -105,8 +105,13 @@ impl Issuer {
     }
 
     /// Checks a token for `audience`. `now` is in seconds since 1970.
-    pub(crate) fn verify(&self, token: &str, audience: &str, now: u64) -> Result<VerifiedToken, Failure> {
-        let invalid = |why: &str| Failure::Invalid(format!("the token is refused: {why}"));
+    pub(crate) fn verify(
+        &self,
+        token: &str,
+        audience: &str,
+        now: u64,
+    ) -> Result<VerifiedToken, TokenVerifyError> {
+        let invalid = |why: &str| TokenVerifyError::Invalid(format!("the token is refused: {why}"));
         if token.len() > TOKEN_BYTES_MAX {
             return Err(invalid("it is longer than 16 KiB"));
         }
@@ -118,7 +123,7 @@ impl Issuer {
             })
         })?;
         let id = header.kid.ok_or_else(|| invalid("it specifies no signing key"))?;
-        let (algorithm, key) = self.keys.get(&id).ok_or(Failure::UnknownKey)?;
+        let (algorithm, key) = self.keys.get(&id).ok_or(TokenVerifyError::UnknownKey)?;
         let mut validation = Validation::new(*algorithm);
         let former = self.former.iter().filter(|(_, until)| now < *until);
         let names: Vec<_> = former.map(|(name, _)| name).chain([&self.name]).collect();
@@ -127,9 +132,9 @@ impl Issuer {
         validation.set_required_spec_claims(&["iss", "aud", "sub", "exp"]);
         // The validity is checked below, by the given time.
         validation.validate_exp = false;
-        let claims = decode::<Claims>(token, key, &validation)
+        let claims = decode::<TokenClaims>(token, key, &validation)
             .map_err(|error| match error.kind() {
-                ErrorKind::InvalidIssuer => Failure::OtherIssuer,
+                ErrorKind::InvalidIssuer => TokenVerifyError::OtherIssuer,
                 _ => invalid(&explain(&error, audience)),
             })?
             .claims;
@@ -149,7 +154,7 @@ impl Issuer {
             .and_then(|account| account.split_once(':'));
         let (namespace, name) = account.ok_or_else(|| invalid("it does not belong to a ServiceAccount"))?;
         Ok(VerifiedToken {
-            identity: Identity::ServiceAccount(format!("{namespace}/{name}")),
+            identity: CallerIdentity::ServiceAccount(format!("{namespace}/{name}")),
             audience: audience.to_owned(),
             expiry: UnixMicros(0) + Duration::from_secs(expiry),
         })
@@ -204,7 +209,7 @@ pub(super) mod tests {
     const NOW: u64 = 1_000_000;
 
     /// A signing key, and what the API server would publish of it.
-    pub(crate) fn key(id: &str) -> (EncodingKey, Published) {
+    pub(crate) fn key(id: &str) -> (EncodingKey, PublishedIssuerKeys) {
         let random = ring::rand::SystemRandom::new();
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
         let pair =
@@ -253,11 +258,11 @@ pub(super) mod tests {
     fn token_shows_a_service_account_until_its_expiry() {
         let (key, published) = key("a");
         let token = sign(&key, "a", &claims());
-        let issuer = Issuer::new(&published);
+        let issuer = TokenIssuer::new(&published);
         let verified = issuer.verify(&token, AUDIENCE, NOW).unwrap();
         assert_eq!(
             verified.identity,
-            Identity::ServiceAccount("shop/checkout".to_owned())
+            CallerIdentity::ServiceAccount("shop/checkout".to_owned())
         );
         let expiry = verified.expiry.since_1970().as_secs();
         assert!(issuer.verify(&token, AUDIENCE, expiry - 1).is_ok());
@@ -268,15 +273,19 @@ pub(super) mod tests {
     fn former_name_of_the_issuer_is_accepted_for_a_day() {
         let (key, mut published) = key("a");
         let former = published.issuer.clone();
-        let before = Issuer::new(&published);
+        let before = TokenIssuer::new(&published);
         published.issuer = "https://new".to_owned();
-        let renamed = Issuer::new(&published).after(&before, NOW);
-        let issuer = Issuer::new(&published).after(&renamed, NOW + 60);
+        let renamed = TokenIssuer::new(&published).after(&before, NOW);
+        let issuer = TokenIssuer::new(&published).after(&renamed, NOW + 60);
         for (name, at, failure) in [
             ("https://new", NOW, None),
             (&former, NOW + FORMER_NAME_SECONDS - 1, None),
-            (&former, NOW + FORMER_NAME_SECONDS, Some(Failure::OtherIssuer)),
-            ("https://other", NOW, Some(Failure::OtherIssuer)),
+            (
+                &former,
+                NOW + FORMER_NAME_SECONDS,
+                Some(TokenVerifyError::OtherIssuer),
+            ),
+            ("https://other", NOW, Some(TokenVerifyError::OtherIssuer)),
         ] {
             let verified = issuer.verify(&token(&key, "a", name, at), AUDIENCE, at);
             assert_eq!(verified.err(), failure, "{name} at {at}");
@@ -287,7 +296,7 @@ pub(super) mod tests {
     fn invalid_tokens_are_refused_with_the_reason() {
         let (own, published) = key("a");
         let (other, _) = key("a");
-        let issuer = Issuer::new(&published);
+        let issuer = TokenIssuer::new(&published);
         let with = |name: &str, value: Value| {
             let mut claims = claims();
             claims[name] = value;
@@ -337,13 +346,13 @@ pub(super) mod tests {
             ("x".repeat(20_000), "16 KiB"),
         ] {
             match issuer.verify(&token, AUDIENCE, NOW) {
-                Err(Failure::Invalid(text)) => assert!(text.contains(why), "{why}: {text}"),
+                Err(TokenVerifyError::Invalid(text)) => assert!(text.contains(why), "{why}: {text}"),
                 other => panic!("{why}: {other:?}"),
             }
         }
         assert_eq!(
             issuer.verify(&sign(&own, "b", &claims()), AUDIENCE, NOW),
-            Err(Failure::UnknownKey)
+            Err(TokenVerifyError::UnknownKey)
         );
     }
 }

@@ -11,11 +11,11 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch::ApiServer;
-use super::issuer::{Failure, Issuer, Published, VerifiedToken};
+use super::fetch::InClusterApiServer;
+use super::issuer::{PublishedIssuerKeys, TokenIssuer, TokenVerifyError, VerifiedToken};
 
 /// Calls make this process fetch keys at most this often.
-const PAUSE: Duration = Duration::from_secs(3);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(3);
 /// Keys are fetched at least this often, because the issuer may have withdrawn a key.
 const REFRESH: Duration = Duration::from_hours(1);
 /// The waits after failures, unless a call needs keys earlier.
@@ -25,19 +25,19 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of calls that wait for keys. Anyone can invent a token that makes a call wait.
 const WAITING_MAX: usize = 256;
 
-/// Why a token shows no identity. The text is for the client.
+/// Why a token is rejected. The text is for the client.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum TokenRejection {
     /// The token is invalid.
-    Final(String),
+    Permanent(String),
     /// The token may be valid, but this process lacks the issuer's latest keys.
-    ForNow(String),
+    Transient(String),
 }
 
 /// The issuer's keys. Clones share them.
 #[derive(Clone)]
-pub(crate) struct KeySource {
-    known: watch::Sender<Known>,
+pub(crate) struct IssuerKeySource {
+    known: watch::Sender<CachedIssuerKeys>,
     wanted: Arc<Notify>,
     waiting: Arc<Semaphore>,
     /// The file with the latest keys.
@@ -45,14 +45,14 @@ pub(crate) struct KeySource {
 }
 
 #[derive(Clone)]
-struct Known {
-    issuer: Option<Arc<Issuer>>,
-    fetch: Fetch,
+struct CachedIssuerKeys {
+    issuer: Option<Arc<TokenIssuer>>,
+    fetch: KeyFetchState,
 }
 
 /// The latest attempt to fetch keys.
 #[derive(Clone, Copy)]
-enum Fetch {
+enum KeyFetchState {
     Pending,
     Succeeded {
         begun: Instant,
@@ -62,28 +62,28 @@ enum Fetch {
     Impossible,
 }
 
-impl Known {
-    fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, Failure> {
-        let issuer = self.issuer.as_ref().ok_or(Failure::UnknownKey)?;
+impl CachedIssuerKeys {
+    fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, TokenVerifyError> {
+        let issuer = self.issuer.as_ref().ok_or(TokenVerifyError::UnknownKey)?;
         issuer.verify(token, audience, now())
     }
 
     /// Whether the keys are at least as new as any token that existed at this time.
     fn is_as_of(&self, time: Instant) -> bool {
-        matches!(self.fetch, Fetch::Succeeded { begun } if begun >= time)
+        matches!(self.fetch, KeyFetchState::Succeeded { begun } if begun >= time)
     }
 }
 
-impl KeySource {
+impl IssuerKeySource {
     /// Begins with the stored keys.
     pub(crate) fn new(stored: PathBuf) -> Self {
         let published = fs::read(&stored)
             .ok()
-            .and_then(|text| serde_json::from_slice::<Published>(&text).ok());
+            .and_then(|text| serde_json::from_slice::<PublishedIssuerKeys>(&text).ok());
         Self {
-            known: watch::Sender::new(Known {
-                issuer: published.map(|published| Arc::new(Issuer::new(&published))),
-                fetch: Fetch::Pending,
+            known: watch::Sender::new(CachedIssuerKeys {
+                issuer: published.map(|published| Arc::new(TokenIssuer::new(&published))),
+                fetch: KeyFetchState::Pending,
             }),
             wanted: Arc::default(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
@@ -92,25 +92,28 @@ impl KeySource {
     }
 
     /// Checks a token for `audience`. If its signing key or issuer is unknown, waits for new keys.
-    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, Refusal> {
+    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<VerifiedToken, TokenRejection> {
         let arrived = Instant::now();
         let mut known = self.known.borrow().clone();
         let mut verified = known.verify(token, audience);
-        if matches!(verified, Err(Failure::UnknownKey | Failure::OtherIssuer)) {
+        if matches!(
+            verified,
+            Err(TokenVerifyError::UnknownKey | TokenVerifyError::OtherIssuer)
+        ) {
             self.wait_for_keys(arrived).await;
             known = self.known.borrow().clone();
             verified = known.verify(token, audience);
         }
-        let refused = |why| Refusal::Final(format!("the token is refused: {why}"));
+        let rejected = |why| TokenRejection::Permanent(format!("the token is refused: {why}"));
         verified.map_err(|failure| match (failure, known.fetch) {
-            (Failure::Invalid(why), _) => Refusal::Final(why),
-            (Failure::UnknownKey, _) if known.is_as_of(arrived) => {
-                refused("its signing key is not among those of this Kubernetes cluster")
+            (TokenVerifyError::Invalid(why), _) => TokenRejection::Permanent(why),
+            (TokenVerifyError::UnknownKey, _) if known.is_as_of(arrived) => {
+                rejected("its signing key is not among those of this Kubernetes cluster")
             }
-            (Failure::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, Fetch::Impossible) => {
-                refused("another Kubernetes cluster has issued it")
+            (TokenVerifyError::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, KeyFetchState::Impossible) => {
+                rejected("another Kubernetes cluster has issued it")
             }
-            _ => Refusal::ForNow(
+            _ => TokenRejection::Transient(
                 "the token cannot be checked yet, as this server lacks the latest signing keys of the Kubernetes API server: try again, \
                  or see the server's log"
                     .to_owned(),
@@ -118,31 +121,33 @@ impl KeySource {
         })
     }
 
-    /// Asks for keys as of this time, and waits for them if they are likely to come.
+    /// Requests keys that are at least as new as `time`, and waits for them if they are likely to come.
     async fn wait_for_keys(&self, time: Instant) {
         self.wanted.notify_one();
         if let Ok(_slot) = self.waiting.try_acquire() {
             let mut known = self.known.subscribe();
-            let is_settled = |known: &Known| {
-                known.is_as_of(time) || matches!(known.fetch, Fetch::Failed | Fetch::Impossible)
+            let is_settled = |known: &CachedIssuerKeys| {
+                known.is_as_of(time)
+                    || matches!(known.fetch, KeyFetchState::Failed | KeyFetchState::Impossible)
             };
-            // Without an answer, the former keys decide again.
+            // Without a response, the former keys decide again.
             let _ = timeout(WAIT_MAX, known.wait_for(is_settled)).await;
         }
     }
 
     /// Fetches keys when they are wanted, until it is dropped. Returns at once outside a pod.
     pub(crate) async fn run(self) {
-        match ApiServer::of_pod() {
-            Ok(server) => self.follow(server, PAUSE).await,
+        match InClusterApiServer::of_pod() {
+            Ok(server) => self.follow(server, FETCH_INTERVAL_MIN).await,
             Err(why) => {
                 warn_of(&format!("{why:#}"));
-                self.known.send_modify(|known| known.fetch = Fetch::Impossible);
+                self.known
+                    .send_modify(|known| known.fetch = KeyFetchState::Impossible);
             }
         }
     }
 
-    async fn follow(self, server: ApiServer, pause: Duration) {
+    async fn follow(self, server: InClusterApiServer, pause: Duration) {
         let mut problem = None;
         let mut failures = 0;
         loop {
@@ -161,7 +166,8 @@ impl KeySource {
                     }
                     problem = Some(why);
                     failures += 1;
-                    self.known.send_modify(|known| known.fetch = Fetch::Failed);
+                    self.known
+                        .send_modify(|known| known.fetch = KeyFetchState::Failed);
                     RETRIES.after(failures)
                 }
             };
@@ -174,16 +180,16 @@ impl KeySource {
         }
     }
 
-    async fn install(&self, published: Published, begun: Instant) {
-        let issuer = Issuer::new(&published);
+    async fn install(&self, published: PublishedIssuerKeys, begun: Instant) {
+        let issuer = TokenIssuer::new(&published);
         self.known.send_modify(|known| {
             known.issuer = Some(Arc::new(match &known.issuer {
                 Some(previous) => issuer.after(previous, now()),
                 None => issuer,
             }));
-            known.fetch = Fetch::Succeeded { begun };
+            known.fetch = KeyFetchState::Succeeded { begun };
         });
-        // A slow disk must not hold up the thread, which may be that of the node.
+        // A slow disk must not block the thread, which may be that of the node.
         let path = self.stored.clone();
         let stored = spawn_blocking(move || store(&path, &published)).await;
         if let Err(error) = stored.unwrap_or_else(|error| Err(error.into())) {
@@ -205,7 +211,7 @@ fn now() -> u64 {
 }
 
 /// Replaces the file whole, also if the host crashes.
-fn store(path: &Path, published: &Published) -> std::io::Result<()> {
+fn store(path: &Path, published: &PublishedIssuerKeys) -> std::io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
     file.write_all(&serde_json::to_vec(published)?)?;
@@ -236,10 +242,13 @@ mod tests {
 
     const AUDIENCE: &str = "raftlog.io/shop/orders";
     /// An issuer with keys; `None` while the API server fails.
-    type Answers = Arc<Mutex<Option<Published>>>;
+    type MockIssuerKeys = Arc<Mutex<Option<PublishedIssuerKeys>>>;
 
     /// Keys that follow an API server whose certificate has this name. It also publishes a key for ES512.
-    async fn following(name: &str, published: Option<Published>) -> (KeySource, Answers, TempDir) {
+    async fn following(
+        name: &str,
+        published: Option<PublishedIssuerKeys>,
+    ) -> (IssuerKeySource, MockIssuerKeys, TempDir) {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             fs::write(directory.path().join(name), text).unwrap();
@@ -258,17 +267,17 @@ mod tests {
         let security = Security::new(files, Modes::default());
         security.load(None, Some(Mode::Require)).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = ApiServer {
+        let server = InClusterApiServer {
             host: "127.0.0.1".to_owned(),
             port: listener.local_addr().unwrap().port(),
             credentials: directory.path().to_owned(),
         };
         let listener = Connections::new(16).bound("api", listener);
         let mut listener = listener.secured(security, Audience::Clients);
-        let answers = Arc::new(Mutex::new(published));
-        let shared = Arc::clone(&answers);
+        let responses = Arc::new(Mutex::new(published));
+        let shared = Arc::clone(&responses);
         let service = service_fn(move |request| {
-            std::future::ready(Ok::<_, Infallible>(answer(
+            std::future::ready(Ok::<_, Infallible>(respond(
                 &request,
                 shared.lock().unwrap().as_ref(),
             )))
@@ -281,12 +290,12 @@ mod tests {
                 );
             }
         });
-        let source = KeySource::new(directory.path().join("token-keys.json"));
+        let source = IssuerKeySource::new(directory.path().join("token-keys.json"));
         tokio::spawn(source.clone().follow(server, Duration::from_millis(100)));
-        (source, answers, directory)
+        (source, responses, directory)
     }
 
-    fn answer<B>(request: &Request<B>, published: Option<&Published>) -> Response<String> {
+    fn respond<B>(request: &Request<B>, published: Option<&PublishedIssuerKeys>) -> Response<String> {
         let Some(published) = published.filter(|_| request.headers()["authorization"] == "Bearer own") else {
             return Response::builder().status(503).body(String::new()).unwrap();
         };
@@ -299,12 +308,12 @@ mod tests {
         Response::new(body.to_string())
     }
 
-    /// The first answer that is not temporary, as a client that retries gets it.
-    async fn verdict(source: &KeySource, token: &str) -> Result<VerifiedToken, Refusal> {
+    /// The first result that is not transient, as a client that retries gets it.
+    async fn verdict(source: &IssuerKeySource, token: &str) -> Result<VerifiedToken, TokenRejection> {
         let retrying = async {
             loop {
                 match source.verify(token, AUDIENCE).await {
-                    Err(Refusal::ForNow(_)) => sleep(Duration::from_millis(20)).await,
+                    Err(TokenRejection::Transient(_)) => sleep(Duration::from_millis(20)).await,
                     verdict => return verdict,
                 }
             }
@@ -321,10 +330,10 @@ mod tests {
         let (signing, published) = key("a");
         store(&file, &published).unwrap();
         let token = token(&signing, "a", &published.issuer, now());
-        let verified = KeySource::new(file).verify(&token, AUDIENCE).await;
+        let verified = IssuerKeySource::new(file).verify(&token, AUDIENCE).await;
         assert_eq!(
             verified.unwrap().identity,
-            crate::Identity::ServiceAccount("shop/checkout".to_owned())
+            crate::CallerIdentity::ServiceAccount("shop/checkout".to_owned())
         );
     }
 
@@ -347,10 +356,13 @@ mod tests {
     async fn valid_token_is_never_refused_for_good_while_keys_are_missing() {
         let (signing, published) = key("a");
         let token = token(&signing, "a", &published.issuer, now());
-        let (source, answers, _directory) = following("127.0.0.1", None).await;
-        let refusal = source.verify(&token, AUDIENCE).await;
-        assert!(matches!(refusal, Err(Refusal::ForNow(_))), "{refusal:?}");
-        *answers.lock().unwrap() = Some(published);
+        let (source, responses, _directory) = following("127.0.0.1", None).await;
+        let rejection = source.verify(&token, AUDIENCE).await;
+        assert!(
+            matches!(rejection, Err(TokenRejection::Transient(_))),
+            "{rejection:?}"
+        );
+        *responses.lock().unwrap() = Some(published);
         verdict(&source, &token).await.unwrap();
     }
 
@@ -358,11 +370,11 @@ mod tests {
     async fn new_issuer_and_new_key_are_fetched_before_a_token_is_refused() {
         let (first, mut published) = key("a");
         let before = token(&first, "a", &published.issuer, now());
-        let (source, answers, _directory) = following("127.0.0.1", Some(published.clone())).await;
+        let (source, responses, _directory) = following("127.0.0.1", Some(published.clone())).await;
         verdict(&source, &before).await.unwrap();
 
         published.issuer = "https://new".to_owned();
-        *answers.lock().unwrap() = Some(published);
+        *responses.lock().unwrap() = Some(published);
         let renamed = token(&first, "a", "https://new", now());
         verdict(&source, &renamed).await.unwrap();
         verdict(&source, &before).await.unwrap();
@@ -370,16 +382,16 @@ mod tests {
         let (second, published) = key("b");
         let [valid, foreign] =
             [&published.issuer, "https://other"].map(|name| token(&second, "b", name, now()));
-        *answers.lock().unwrap() = Some(published);
+        *responses.lock().unwrap() = Some(published);
         verdict(&source, &valid).await.unwrap();
-        let refused = tokio::join!(verdict(&source, &renamed), verdict(&source, &foreign));
-        for (refused, words) in [
-            (refused.0, "signing key"),
-            (refused.1, "another Kubernetes cluster"),
+        let rejected = tokio::join!(verdict(&source, &renamed), verdict(&source, &foreign));
+        for (rejected, words) in [
+            (rejected.0, "signing key"),
+            (rejected.1, "another Kubernetes cluster"),
         ] {
             assert!(
-                matches!(&refused, Err(Refusal::Final(why)) if why.contains(words)),
-                "{refused:?}"
+                matches!(&rejected, Err(TokenRejection::Permanent(why)) if why.contains(words)),
+                "{rejected:?}"
             );
         }
     }
@@ -387,7 +399,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waiting_calls_are_limited_in_time_and_number() {
         let directory = tempfile::tempdir().unwrap();
-        let source = KeySource::new(directory.path().join("token-keys.json"));
+        let source = IssuerKeySource::new(directory.path().join("token-keys.json"));
         let mut calls = tokio::task::JoinSet::new();
         for _ in 0..=WAITING_MAX {
             let source = source.clone();
@@ -395,7 +407,7 @@ mod tests {
             calls.spawn(async move {
                 assert!(matches!(
                     source.verify("x", AUDIENCE).await,
-                    Err(Refusal::ForNow(_))
+                    Err(TokenRejection::Transient(_))
                 ));
                 started.elapsed()
             });

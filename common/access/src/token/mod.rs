@@ -8,4 +8,4 @@ mod issuer;
 mod keys;
 
 pub(crate) use issuer::VerifiedToken;
-pub(crate) use keys::{KeySource, Refusal};
+pub(crate) use keys::{IssuerKeySource, TokenRejection};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
-use raftlog_access::{AccessFiles, Guard};
+use raftlog_access::{AccessFiles, AccessGuard};
 use raftlog_executors::{Executor, Host, Setup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
@@ -94,7 +94,7 @@ pub(super) async fn run(
     let connections = Connections::new(connections_max);
     connections.register(&mut registry);
     guard.register(&mut registry);
-    tokio::spawn(guard.clone().follow());
+    tokio::spawn(guard.clone().watch_files());
 
     let stopping = CancellationToken::new();
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
@@ -278,14 +278,14 @@ fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
 }
 
 /// Reads certificates and access rules.
-fn open_guard(config: &Config) -> anyhow::Result<Guard> {
+fn open_guard(config: &Config) -> anyhow::Result<AccessGuard> {
     let security = Security::new(config.security.files(config.listen.ip()), config.security.modes());
     let files = AccessFiles {
         rules: config.security.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: false,
     };
-    Guard::open(security, files).map_err(anyhow::Error::msg)
+    AccessGuard::open(security, files).map_err(anyhow::Error::msg)
 }
 
 /// Opens the data directory. Another process that uses it may be about to end, so this waits.

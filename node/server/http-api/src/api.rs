@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_net::listener::{Caller, Channel};
 use raftlog_proto::reason;
 use tower::ServiceExt as _;
@@ -71,7 +71,7 @@ struct Routed {
 
 impl Api {
     /// The API for these services, behind the same guard as gRPC.
-    pub fn new(backend: Box<dyn Backend>, guard: Guard, settings: Settings, metrics: Metrics) -> Self {
+    pub fn new(backend: Box<dyn Backend>, guard: AccessGuard, settings: Settings, metrics: Metrics) -> Self {
         let shared = Arc::new(Shared::new(backend, guard, metrics));
         Self(Arc::new(Routed {
             settings,

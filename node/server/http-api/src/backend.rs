@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use raftlog_access::{Identity, Limits, Sight};
+use raftlog_access::{CallerIdentity, PrefixAccessLimits, ReadVisibility};
 use raftlog_net::budget::{self, Share};
 use raftlog_net::streams::{Kind, Slot};
 use raftlog_proto::v1::{self, consumer_answer, consumer_call};
@@ -53,7 +53,7 @@ pub trait Backend: Send + Sync {
     ) -> Result<v1::GetErasureResponse, Status>;
 
     /// The node's status, as far as this client may see it.
-    fn status(&self, client: Option<&Identity>) -> serde_json::Value;
+    fn status(&self, client: Option<&CallerIdentity>) -> serde_json::Value;
 
     /// The node's replicator, from which operations are read.
     fn replicator(&self) -> Arc<dyn Replicator>;
@@ -63,9 +63,9 @@ pub trait Backend: Send + Sync {
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
     /// `None` while every client may do everything.
-    pub identity: Option<&'a Identity>,
+    pub identity: Option<&'a CallerIdentity>,
     /// Present if the client may submit only some prefixes. The backend applies them.
-    pub limits: Option<&'a Arc<Limits>>,
+    pub limits: Option<&'a Arc<PrefixAccessLimits>>,
     /// The address of its connection.
     pub address: Option<SocketAddr>,
     /// Its request, for the name and the parent of a span.
@@ -86,17 +86,26 @@ pub trait Replicator: Send + Sync {
     ) -> Result<Arc<Slot>, Status>;
 
     /// The body of the gRPC response to `Read`.
-    async fn read(&self, slot: &Arc<Slot>, sight: Sight, request: &v1::ReadRequest) -> Result<Body, Status>;
+    async fn read(
+        &self,
+        slot: &Arc<Slot>,
+        sight: ReadVisibility,
+        request: &v1::ReadRequest,
+    ) -> Result<Body, Status>;
 
     /// The body of the gRPC response to `Watch`.
-    async fn watch(&self, slot: &Arc<Slot>, sight: Sight, request: &v1::WatchRequest)
-    -> Result<Body, Status>;
+    async fn watch(
+        &self,
+        slot: &Arc<Slot>,
+        sight: ReadVisibility,
+        request: &v1::WatchRequest,
+    ) -> Result<Body, Status>;
 
     /// The body of the gRPC response to `ListSubjects`.
     async fn list_subjects(
         &self,
         slot: &Arc<Slot>,
-        sight: Sight,
+        sight: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status>;
 }

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use raftlog_access::Pass;
+use raftlog_access::AccessPermit;
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_proto::{ERASURE_ENTRIES_MAX, OPERATION_BYTES_MAX};
 use serde::Deserialize;
@@ -109,7 +109,7 @@ fn member_erasure(member: &v1::MemberErasure) -> Value {
     json!({"node": member.node, "state": state, "erased_through": member.erased_through, "message": member.message})
 }
 
-fn client<'a>(pass: &'a Pass, request: &'a Parts, route: &'a str) -> Client<'a> {
+fn client<'a>(pass: &'a AccessPermit, request: &'a Parts, route: &'a str) -> Client<'a> {
     Client {
         identity: pass.identity(),
         limits: pass.limits(),

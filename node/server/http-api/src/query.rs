@@ -28,7 +28,7 @@ pub(crate) async fn query(State(shared): State<Arc<Shared>>, request: Request) -
     let answer = pass.while_valid(answering).await??;
     let bytes = answer.result.len();
     let encode = || json::typed("application/octet-stream", answer.result);
-    let mut response = read::held(&shared.budgets, pass.client(&request), bytes, encode).await;
+    let mut response = read::held(&shared.budgets, pass.fairness_key(&request), bytes, encode).await;
     response
         .headers_mut()
         .insert("raftlog-index", answer.index.into());

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::http::request::Parts;
-use raftlog_access::{Guard, Pass};
+use raftlog_access::{AccessGuard, AccessPermit};
 use raftlog_net::budget::Budget;
 use raftlog_net::listener::Caller;
 
@@ -27,7 +27,7 @@ const CONSUMERS_BODIES_BYTES: usize = body::BUDGET_BYTES / 4;
 pub(crate) struct Shared {
     pub(crate) replicator: Arc<dyn Replicator>,
     pub(crate) backend: Box<dyn Backend>,
-    guard: Guard,
+    guard: AccessGuard,
     /// The budget for the bodies of requests that are still arriving.
     pub(crate) arriving: Arc<Budget>,
     pub(crate) budgets: Budgets,
@@ -56,7 +56,7 @@ impl Budgets {
 }
 
 impl Shared {
-    pub(crate) fn new(backend: Box<dyn Backend>, guard: Guard, metrics: Metrics) -> Self {
+    pub(crate) fn new(backend: Box<dyn Backend>, guard: AccessGuard, metrics: Metrics) -> Self {
         Self {
             replicator: backend.replicator(),
             backend,
@@ -70,7 +70,7 @@ impl Shared {
     }
 
     /// Checks that the client may call the gRPC method `rpc`.
-    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<Pass, Problem> {
+    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<AccessPermit, Problem> {
         Ok(self.guard.admit(rpc, request).await?)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use raftlog_access::{Guard, Identity, Permission};
+use raftlog_access::{AccessGuard, CallerIdentity, Permission};
 use raftlog_proto::http2::ABANDONED_CALLS_MAX;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
@@ -55,7 +55,7 @@ pub(crate) struct Forwarder {
     core: Handle,
     leader: watch::Receiver<Option<MemberId>>,
     addresses: Arc<Addresses>,
-    guard: Guard,
+    guard: AccessGuard,
     timeout: Duration,
     connections: Connections,
     /// The number of calls that were given up or have failed. At [`ABANDONED_CALLS_MAX`], the connection is replaced and the count begins
@@ -108,7 +108,7 @@ impl Needed {
     }
 
     /// Whether the leader would accept the request of an anonymous client.
-    fn is_anonymous(self, guard: &Guard) -> bool {
+    fn is_anonymous(self, guard: &AccessGuard) -> bool {
         match self {
             Self::Identity => !guard.has_rules(),
             Self::Submitter => false,
@@ -123,7 +123,7 @@ impl Forwarder {
         core: Handle,
         leader: watch::Receiver<Option<MemberId>>,
         addresses: Arc<Addresses>,
-        guard: Guard,
+        guard: AccessGuard,
         timeout: Duration,
     ) -> Self {
         Self {
@@ -151,7 +151,7 @@ impl Forwarder {
         let is_trusted = uses_tls && self.addresses.accepts_identities(leader.member_id);
         match &origin.identity {
             Some(identity) if is_trusted => raftlog_access::add_identity(request.metadata_mut(), identity),
-            None | Some(Identity::Anonymous) => {}
+            None | Some(CallerIdentity::Anonymous) => {}
             Some(_) if needed.is_anonymous(&self.guard) => {}
             Some(_) => return Err(refusal::no_leader(Some(leader))),
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_core::{Input, Leader, Role};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::Cause;
@@ -42,7 +42,7 @@ pub(crate) struct OperationsService {
     pub(crate) executed: watch::Receiver<OperationIndex>,
     pub(crate) results: Results,
     pub(crate) lifecycle: Lifecycle,
-    pub(crate) guard: Guard,
+    pub(crate) guard: AccessGuard,
 }
 
 /// The node that processes a request.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{Identity, Limits};
+use raftlog_access::{CallerIdentity, PrefixAccessLimits};
 use raftlog_application::attributes::Submitter;
 use raftlog_net::listener::Caller;
 use raftlog_proto::{error, reason};
@@ -39,9 +39,9 @@ pub(crate) struct Origin {
     /// Another node has forwarded the request, so it is not forwarded again.
     pub(crate) is_forwarded: bool,
     /// The client; `None` while every client may do everything.
-    pub(crate) identity: Option<Identity>,
+    pub(crate) identity: Option<CallerIdentity>,
     /// Present if the client may submit only some prefixes.
-    pub(crate) limits: Option<Arc<Limits>>,
+    pub(crate) limits: Option<Arc<PrefixAccessLimits>>,
     /// The client, as its operations record it.
     pub(crate) submitter: Submitter,
     /// The remote address of the connection. For a forwarded request, that is the address of the forwarding node, not of the client.
@@ -53,16 +53,18 @@ pub(crate) struct Origin {
 impl Origin {
     /// The origin of a request that has reached the member `own`. Refuses a request that was forwarded to another member.
     pub(crate) fn of<T>(request: &Request<T>, own: MemberId) -> Result<Self, Status> {
-        let identity = request.extensions().get::<Identity>().cloned();
+        let identity = request.extensions().get::<CallerIdentity>().cloned();
         let submitter = match &identity {
-            None | Some(Identity::Anonymous) => Submitter::default(),
+            None | Some(CallerIdentity::Anonymous) => Submitter::default(),
             Some(identity) => Submitter::new(identity.as_submitter().into()).map_err(|_| {
                 operation::invalid("the name of the client is longer than 4 KiB: use a shorter name".into())
             })?,
         };
         Ok(Self {
             is_forwarded: is_forwarded(request.metadata(), own)?,
-            limits: identity.as_ref().and_then(|_| Limits::of(request.extensions())),
+            limits: identity
+                .as_ref()
+                .and_then(|_| PrefixAccessLimits::of(request.extensions())),
             identity,
             submitter,
             time: deadline::of(request.metadata()).map(|timeout| (Instant::now(), timeout)),

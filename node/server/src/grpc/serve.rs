@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use raftlog_access::{Guard, GuardLayer};
+use raftlog_access::{AccessGuard, AccessGuardLayer};
 use raftlog_http_api::{Api, ApiLayer};
 use raftlog_net::listener::{self, BoundedListener};
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
@@ -46,7 +46,7 @@ pub(crate) struct Services {
     pub(crate) raft: RaftService,
     pub(crate) relay: Relay,
     pub(crate) health: Health,
-    pub(crate) guard: Guard,
+    pub(crate) guard: AccessGuard,
 }
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
@@ -149,7 +149,7 @@ fn base(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
 
 /// The layers and settings that the port for clients and the port for peers share.
 struct Port {
-    guard: Guard,
+    guard: AccessGuard,
     shortcut: ShortcutLayer,
     pool: Pool,
     drain: CancellationToken,
@@ -160,7 +160,7 @@ impl Port {
         let service = ServiceBuilder::new()
             .layer(ApiLayer(api.clone()))
             .layer(OnlyGrpcLayer)
-            .layer(GuardLayer(self.guard.clone()))
+            .layer(AccessGuardLayer(self.guard.clone()))
             .layer(self.shortcut.clone())
             .service(router.prepare());
         let Self { pool, drain, .. } = self;

@@ -16,7 +16,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
-use raftlog_access::{Guard, Sight};
+use raftlog_access::{AccessGuard, ReadVisibility};
 use raftlog_net::budget::{Budget, Client};
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
@@ -64,7 +64,7 @@ pub(crate) struct Relay {
     budget: Arc<Budget>,
     metrics: Metrics,
     core: Handle,
-    guard: Guard,
+    guard: AccessGuard,
     lifecycle: Lifecycle,
 }
 
@@ -73,7 +73,7 @@ impl Relay {
     pub(crate) fn new(
         upstream: Upstream,
         core: Handle,
-        guard: Guard,
+        guard: AccessGuard,
         lifecycle: Lifecycle,
         connections_max: usize,
     ) -> Self {
@@ -118,7 +118,7 @@ impl Relay {
 
     async fn log_status(
         &self,
-        sight: Sight,
+        sight: ReadVisibility,
         request: GetLogStatusRequest,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
@@ -150,7 +150,7 @@ impl Relay {
     pub(crate) async fn stream(
         &self,
         method: &str,
-        sight: Sight,
+        sight: ReadVisibility,
         slot: &Arc<Slot>,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
@@ -172,16 +172,16 @@ impl Relay {
     async fn call(
         &self,
         method: &str,
-        sight: Sight,
+        sight: ReadVisibility,
         client: Client,
         lane: Lane,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
     ) -> Result<ResponseBody, Status> {
         let method = match sight {
-            Sight::Full => method,
-            Sight::Limited => &format!("{LIMITED}{method}"),
-            Sight::LimitedToOne => LIMITED_READ_ONE,
+            ReadVisibility::Full => method,
+            ReadVisibility::Limited => &format!("{LIMITED}{method}"),
+            ReadVisibility::LimitedToOne => LIMITED_READ_ONE,
         };
         let mut metadata = HeaderMap::new();
         metadata.insert(MEMBER, self.core.published().member_id.get().into());

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use raftlog_access::Reader;
+use raftlog_access::ReadAuthorizer;
 use raftlog_net::listener::Caller;
 use raftlog_net::streams::grpc::{Placeholder, connect, respond};
 use raftlog_net::streams::{Kind, Slot};
@@ -76,7 +76,11 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
 impl Relay {
     fn slot_of<M>(&self, kind: Kind, request: &Request<M>) -> Result<Arc<Slot>, Status> {
         let address = Caller::of(request.extensions()).and_then(Caller::address);
-        self.slot(kind, address, Reader::of(request.extensions()).client(address))
+        self.slot(
+            kind,
+            address,
+            ReadAuthorizer::of(request.extensions()).fairness_key(address),
+        )
     }
 }
 
@@ -91,7 +95,8 @@ impl OperationLog for Relay {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let watch = request.get_ref();
-        let sight = Reader::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
+        let sight =
+            ReadAuthorizer::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
         let slot = self.slot_of(Kind::of_watch(watch), &request)?;
         let body = self
             .stream("Watch", sight, &slot, watch, timeout(&request))
@@ -100,7 +105,7 @@ impl OperationLog for Relay {
     }
 
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let reader = Reader::of(request.extensions());
+        let reader = ReadAuthorizer::of(request.extensions());
         let sight = reader.check_read(request.get_mut())?;
         let slot = self.slot_of(Kind::of_read(request.get_ref()), &request)?;
         let body = self
@@ -114,7 +119,7 @@ impl OperationLog for Relay {
         &self,
         request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
-        let sight = Reader::of(request.extensions()).check_list(request.get_ref())?;
+        let sight = ReadAuthorizer::of(request.extensions()).check_list(request.get_ref())?;
         let slot = self.slot_of(Kind::Finite, &request)?;
         let body = self
             .stream("ListSubjects", sight, &slot, request.get_ref(), timeout(&request))
@@ -126,7 +131,7 @@ impl OperationLog for Relay {
         &self,
         request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
-        let sight = Reader::of(request.extensions()).sight();
+        let sight = ReadAuthorizer::of(request.extensions()).visibility();
         self.log_status(sight, *request.get_ref(), timeout(&request))
             .await
             .map(Response::new)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_core::{Compared, Input, ReplicatorEvent, ResultComparison, Soundness, Status};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
@@ -32,7 +32,7 @@ const CALLS_MAX: usize = 16;
 
 pub(crate) struct Comparer {
     core: Handle,
-    guard: Guard,
+    guard: AccessGuard,
     connections: Connections,
     replicator: watch::Receiver<Connected>,
     calls: Semaphore,
@@ -41,7 +41,7 @@ pub(crate) struct Comparer {
 impl Comparer {
     pub(crate) fn new(
         core: Handle,
-        guard: Guard,
+        guard: AccessGuard,
         dialer: Dialer,
         replicator: watch::Receiver<Connected>,
     ) -> Arc<Self> {

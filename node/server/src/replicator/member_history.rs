@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, raft_client::RaftClient};
@@ -44,7 +44,7 @@ const KEEPS_NOTHING: Outcome = Outcome::FirstIndex(0);
 pub(crate) struct MemberHistory {
     core: Handle,
     data_dir: PathBuf,
-    guard: Guard,
+    guard: AccessGuard,
     connections: Connections,
     replicator: watch::Receiver<Connected>,
     requests: Arc<Semaphore>,
@@ -91,7 +91,7 @@ impl MemberHistory {
     pub(crate) fn new(
         core: Handle,
         data_dir: PathBuf,
-        guard: Guard,
+        guard: AccessGuard,
         dialer: Dialer,
         replicator: watch::Receiver<Connected>,
     ) -> Arc<Self> {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::status::{HIDDEN, hide_hashes};
-use raftlog_access::{Guard, Identity};
+use raftlog_access::{AccessGuard, CallerIdentity};
 use raftlog_health::history::Report;
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
@@ -46,12 +46,12 @@ pub(crate) struct NodeProbe {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) metrics: Metrics,
     pub(crate) registry: Registry,
-    pub(crate) guard: Guard,
+    pub(crate) guard: AccessGuard,
 }
 
 impl NodeProbe {
     /// The status for this client, or else for an anonymous one.
-    pub(crate) fn status_for(&self, client: Option<&Identity>) -> Value {
+    pub(crate) fn status_for(&self, client: Option<&CallerIdentity>) -> Value {
         let is_hidden = self.guard.hides_operations_from(client);
         let published = self.published(is_hidden);
         let name = &self.config.replicator_name;

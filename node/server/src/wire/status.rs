@@ -1,6 +1,6 @@
 //! The status of a node, for clients and peers.
 
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::feature::Holdback;
@@ -20,7 +20,7 @@ pub(crate) fn status_to_wire(
     core: &Handle,
     config: &Config,
     stopping: bool,
-    guard: &Guard,
+    guard: &AccessGuard,
 ) -> v1::NodeStatus {
     let space = core.space();
     let (commits, backlog) = core.timings().report(clock::now());

@@ -26,7 +26,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{Reader, Sight};
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::ReadError;
@@ -103,7 +103,13 @@ impl OperationLogService {
         }
     }
 
-    fn cursor(&self, from: OperationIndex, filter: Option<Filter>, sight: Sight, slot: &Slot) -> Cursor {
+    fn cursor(
+        &self,
+        from: OperationIndex,
+        filter: Option<Filter>,
+        sight: ReadVisibility,
+        slot: &Slot,
+    ) -> Cursor {
         let cursor = self.sender.reader.read(from, filter);
         cursor.in_lane(lane(slot)).with_hashes(hashes(sight))
     }
@@ -161,7 +167,7 @@ impl OperationLog for OperationLogService {
         let slot = watchers.slot(Kind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
-            (token, 0) if sight == Sight::Full => Some(Token::parse(token)?),
+            (token, 0) if sight == ReadVisibility::Full => Some(Token::parse(token)?),
             (token, 0) => Some(Token::parse(token)?.without_hash()),
             _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
@@ -200,13 +206,15 @@ impl OperationLog for OperationLogService {
     }
 
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let (client, sight) = check(&mut request, Reader::check_read)?;
+        let (client, sight) = check(&mut request, ReadAuthorizer::check_read)?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let request = request.into_inner();
         let Sender { reader, watchers, .. } = &*self.sender;
         let filter = match sight {
-            Sight::LimitedToOne => None,
-            Sight::Full | Sight::Limited => filter(&request.subjects, &request.subject_prefixes)?,
+            ReadVisibility::LimitedToOne => None,
+            ReadVisibility::Full | ReadVisibility::Limited => {
+                filter(&request.subjects, &request.subject_prefixes)?
+            }
         };
         let from = OperationIndex(request.from_index.max(1));
         let limit = (request.limit > 0).then_some(request.limit);
@@ -222,7 +230,7 @@ impl OperationLog for OperationLogService {
         let slot = watchers.slot(Kind::of_read(&request), peer)?;
         let commit = self.readable(request.allow_stale).await?;
         let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        if sight == Sight::LimitedToOne && from <= to {
+        if sight == ReadVisibility::LimitedToOne && from <= to {
             let checked = self.check_only(from, to, &request.subject_prefixes).await;
             checked.map_err(|failure| client.explain(sight, failure))?;
         }
@@ -252,7 +260,7 @@ impl OperationLog for OperationLogService {
     ) -> Result<Response<ListSubjectsResponse>, Status> {
         let (caller, sight) = check(&mut request, |client, it| client.check_list(it))?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
-        let client = relayed_client(&request).unwrap_or_else(|| caller.client(peer));
+        let client = relayed_client(&request).unwrap_or_else(|| caller.fairness_key(peer));
         let request = request.into_inner();
         let Sender { reader, watchers, .. } = &*self.sender;
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
@@ -281,15 +289,15 @@ impl OperationLog for OperationLogService {
         &self,
         mut request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
-        let (_, sight) = check(&mut request, |client, _| Ok(client.sight()))?;
+        let (_, sight) = check(&mut request, |client, _| Ok(client.visibility()))?;
         let mut status = self.handle.status();
-        if request.get_ref().scrub && sight == Sight::Full {
+        if request.get_ref().scrub && sight == ReadVisibility::Full {
             status.scrubs = self.handle.request_scrub().await.map_err(|_| wire::stopping())?;
         }
         let disconnected = self.handle.disconnected();
         let dropped = *self.handle.dropped().borrow();
         let mut status = wire::log_status(&status, dropped, disconnected);
-        if sight != Sight::Full {
+        if sight != ReadVisibility::Full {
             status.commit_hash = 0;
             status.commit_attributes_hash = 0;
             status.dropped_hash = 0;
@@ -302,9 +310,9 @@ impl OperationLog for OperationLogService {
 /// Checks that the client may make this request, unless the node has done that and relays the call.
 fn check<M>(
     request: &mut Request<M>,
-    check: impl FnOnce(&Reader, &mut M) -> Result<Sight, Status>,
-) -> Result<(Reader, Sight), Status> {
-    let client = Reader::of(request.extensions());
+    check: impl FnOnce(&ReadAuthorizer, &mut M) -> Result<ReadVisibility, Status>,
+) -> Result<(ReadAuthorizer, ReadVisibility), Status> {
+    let client = ReadAuthorizer::of(request.extensions());
     let sight = match request.extensions().get() {
         Some(&relayed) => relayed,
         None => check(&client, request.get_mut())?,
@@ -314,15 +322,15 @@ fn check<M>(
 
 /// The client for which the node relays a call. Other callers cannot name one.
 fn relayed_client<M>(request: &Request<M>) -> Option<Client> {
-    request.extensions().get::<Sight>()?;
+    request.extensions().get::<ReadVisibility>()?;
     let number = request.metadata().get(raftlog_replicate_log::relayed::CLIENT)?;
     number.to_str().ok()?.parse().ok().map(Client)
 }
 
-fn hashes(sight: Sight) -> Hashes {
+fn hashes(sight: ReadVisibility) -> Hashes {
     match sight {
-        Sight::Full => Hashes::Shown,
-        Sight::Limited | Sight::LimitedToOne => Hashes::Hidden,
+        ReadVisibility::Full => Hashes::Shown,
+        ReadVisibility::Limited | ReadVisibility::LimitedToOne => Hashes::Hidden,
     }
 }
 

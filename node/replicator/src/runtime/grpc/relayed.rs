@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
-use raftlog_access::{Guard, Permission, Sight};
+use raftlog_access::{AccessGuard, Permission, ReadVisibility};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
@@ -23,7 +23,7 @@ pub(super) struct WithRelayed<R, L> {
     pub(super) replicator: R,
     pub(super) operation_log: L,
     pub(super) handle: Handle,
-    pub(super) guard: Guard,
+    pub(super) guard: AccessGuard,
 }
 
 impl<R, L> WithRelayed<R, L> {
@@ -54,7 +54,7 @@ pub(super) fn check_paired(handle: &Handle, member: u64) -> Result<(), Status> {
 /// Checks that the node with this member ID may get operations for others. With `is_unchecked`, it has no access rules.
 pub(super) fn check_node(
     handle: &Handle,
-    guard: &Guard,
+    guard: &AccessGuard,
     member: u64,
     is_unchecked: bool,
 ) -> Result<(), Status> {
@@ -103,11 +103,11 @@ where
 }
 
 /// The method of `OperationLog` that a name stands for, and what the node has found out about the client.
-fn relayed(name: &str) -> Option<(&'static str, Sight)> {
+fn relayed(name: &str) -> Option<(&'static str, ReadVisibility)> {
     let (name, sight) = match name.strip_prefix(LIMITED) {
-        _ if name == LIMITED_READ_ONE => ("Read", Sight::LimitedToOne),
-        Some(name) => (name, Sight::Limited),
-        None => (name, Sight::Full),
+        _ if name == LIMITED_READ_ONE => ("Read", ReadVisibility::LimitedToOne),
+        Some(name) => (name, ReadVisibility::Limited),
+        None => (name, ReadVisibility::Full),
     };
     Some((METHODS.into_iter().find(|known| *known == name)?, sight))
 }

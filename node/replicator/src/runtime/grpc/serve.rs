@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::GuardLayer;
+use raftlog_access::AccessGuardLayer;
 use raftlog_net::listener::{Caller, identify};
 use raftlog_net::streams;
 use raftlog_proto::error::status;
@@ -100,7 +100,7 @@ pub(in crate::runtime) async fn serve(
         // The node relays the calls of many clients, and their cancellations must not close its connection.
         .http2_max_pending_accept_reset_streams(Some(http2::CANCELLED_CALLS_MAX.max(streams_max as usize)))
         .layer(OnlyGrpcLayer)
-        .layer(GuardLayer(guard.clone()))
+        .layer(AccessGuardLayer(guard.clone()))
         .layer(MapResponseLayer::new(streams::grpc::connect))
         .add_routes(routes);
     match listener {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_executors::ResultHashes;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::SubjectIndex;
@@ -22,6 +22,6 @@ pub(in crate::runtime) struct Shared {
     pub(in crate::runtime) subjects: SubjectIndex,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) connections: Connections,
-    pub(in crate::runtime) guard: Guard,
+    pub(in crate::runtime) guard: AccessGuard,
     pub(in crate::runtime) data_dir: PathBuf,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use raftlog_access::Guard;
+use raftlog_access::AccessGuard;
 use raftlog_access::status::{hide_hashes, hide_in_executor};
 use raftlog_process::volume::Volume;
 use raftlog_proto::v1::ExecutorStatus;
@@ -118,7 +118,7 @@ pub(in crate::runtime) struct ReplicatorProbe {
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) volume: Volume,
     pub(in crate::runtime) registry: Registry,
-    pub(in crate::runtime) guard: Guard,
+    pub(in crate::runtime) guard: AccessGuard,
 }
 
 impl ReplicatorProbe {

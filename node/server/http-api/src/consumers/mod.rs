@@ -201,7 +201,7 @@ async fn answer(
     let (answer, _share) = answer.map_err(|problem| if is_change { problem.of_change() } else { problem })?;
     Ok(read::held(
         &shared.consumers_budgets,
-        pass.client(&request),
+        pass.fairness_key(&request),
         answer.encoded_len(),
         || answers::response(&answer),
     )

@@ -27,7 +27,7 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use raftlog_access::{Reader, Sight};
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_net::streams::{Kind, Outlet};
 use raftlog_proto::{reason, v1};
 use tonic::Status;
@@ -175,14 +175,14 @@ fn calls(
     shared: &Shared,
     kind: Kind,
     request: &Parts,
-    reader: Reader,
-    check: impl FnOnce(&Reader) -> Result<Sight, Status>,
+    reader: ReadAuthorizer,
+    check: impl FnOnce(&ReadAuthorizer) -> Result<ReadVisibility, Status>,
 ) -> Result<Calls, Problem> {
     Ok(Calls {
         sight: check(&reader)?,
         slot: shared
             .replicator
-            .slot(kind, address(request), reader.client(address(request)))?,
+            .slot(kind, address(request), reader.fairness_key(address(request)))?,
         reader,
         replicator: Arc::clone(&shared.replicator),
         budgets: shared.budgets.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::response::Response;
-use raftlog_access::Pass;
+use raftlog_access::AccessPermit;
 use raftlog_net::budget::Share;
 use raftlog_net::streams::{Outlet, Slot};
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ pub(super) type Writing<'a> = Pin<Box<dyn Future<Output = Result<(), Stop>> + Se
 pub(super) fn respond(
     format: Format,
     slot: &Arc<Slot>,
-    pass: Pass,
+    pass: AccessPermit,
     write: impl FnOnce(&mut Outlet) -> Writing<'_> + Send + 'static,
 ) -> Response {
     let (mut outlet, body) = Outlet::open(Some(Arc::clone(slot)));

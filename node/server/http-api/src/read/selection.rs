@@ -2,7 +2,7 @@
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
-use raftlog_access::{Reader, Sight};
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_proto::{FILTERS_MAX, v1};
 use tonic::Status;
 
@@ -42,7 +42,7 @@ pub(super) struct View {
     prefixes: Vec<String>,
     pub(super) format: Format,
     /// The IDs of events depend on the client's sight, so a limited client never shares a feed with an unlimited one.
-    sight: Sight,
+    sight: ReadVisibility,
 }
 
 impl Selection {
@@ -57,7 +57,7 @@ impl Selection {
             subjects: subjects.collect(),
             prefixes: prefixes.collect(),
             format,
-            sight: Sight::Limited,
+            sight: ReadVisibility::Limited,
         };
         if view.subjects.iter().chain(&view.prefixes).any(String::is_empty) {
             return Err(Problem::invalid(
@@ -93,7 +93,7 @@ impl Selection {
 
     /// Checks that the client may read these operations, and records its sight in the view. If a client that is limited to prefixes reads
     /// one index without a filter, its prefixes become the filter of the view.
-    pub(super) fn check(&mut self, reader: &Reader) -> Result<Sight, Status> {
+    pub(super) fn check(&mut self, reader: &ReadAuthorizer) -> Result<ReadVisibility, Status> {
         self.view.sight = if self.follows {
             reader.check(&self.view.subjects, &self.view.prefixes)?
         } else {

@@ -10,7 +10,7 @@ use http_body_util::BodyExt as _;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
-use raftlog_access::{Reader, Sight};
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_net::budget::Client;
 use raftlog_net::streams::grpc::prefix;
 use raftlog_net::streams::{Kind, Outlet, PacedBody, Slot, Slots};
@@ -64,7 +64,12 @@ impl Replicator for Mock {
         Ok(self.slots.take_for(kind, address, client).unwrap())
     }
 
-    async fn read(&self, _: &Arc<Slot>, _: Sight, request: &v1::ReadRequest) -> Result<Body, Status> {
+    async fn read(
+        &self,
+        _: &Arc<Slot>,
+        _: ReadVisibility,
+        request: &v1::ReadRequest,
+    ) -> Result<Body, Status> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let first = v1::ReadResponse {
             operations: vec![operation(request.from_index, self.data_bytes)],
@@ -80,13 +85,18 @@ impl Replicator for Mock {
     async fn list_subjects(
         &self,
         _: &Arc<Slot>,
-        _: Sight,
+        _: ReadVisibility,
         _: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
         Err(Status::unimplemented("it has only operations"))
     }
 
-    async fn watch(&self, _: &Arc<Slot>, _: Sight, request: &v1::WatchRequest) -> Result<Body, Status> {
+    async fn watch(
+        &self,
+        _: &Arc<Slot>,
+        _: ReadVisibility,
+        request: &v1::WatchRequest,
+    ) -> Result<Body, Status> {
         self.watches.fetch_add(1, Ordering::Relaxed);
         let from = request.from_index;
         let data_bytes = self.data_bytes;
@@ -146,8 +156,8 @@ impl Mock {
                 replicator: Arc::clone(self) as _,
                 slot: Arc::clone(&slot),
                 budgets: self.budgets.clone(),
-                reader: Reader::default(),
-                sight: Sight::Full,
+                reader: ReadAuthorizer::default(),
+                sight: ReadVisibility::Full,
             };
             let selection = Selection::of(&request).unwrap();
             let following = Gauge::default();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
-use raftlog_access::{Reader, Sight};
+use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_net::budget::{Budget, Client, Share};
 use raftlog_net::streams::Slot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
@@ -37,9 +37,9 @@ pub(super) struct Calls {
     pub(super) replicator: Arc<dyn Replicator>,
     pub(super) slot: Arc<Slot>,
     pub(super) budgets: Budgets,
-    pub(super) reader: Reader,
+    pub(super) reader: ReadAuthorizer,
     /// The outcome of the reader's check.
-    pub(super) sight: Sight,
+    pub(super) sight: ReadVisibility,
 }
 
 pub(super) struct Upstream {
@@ -300,18 +300,23 @@ mod tests {
             Ok(slots.take_for(kind, address, client).unwrap())
         }
 
-        async fn read(&self, _: &Arc<Slot>, _: Sight, _: &v1::ReadRequest) -> Result<Body, Status> {
+        async fn read(&self, _: &Arc<Slot>, _: ReadVisibility, _: &v1::ReadRequest) -> Result<Body, Status> {
             Err(Status::unimplemented("it has only pages"))
         }
 
-        async fn watch(&self, _: &Arc<Slot>, _: Sight, _: &v1::WatchRequest) -> Result<Body, Status> {
+        async fn watch(
+            &self,
+            _: &Arc<Slot>,
+            _: ReadVisibility,
+            _: &v1::WatchRequest,
+        ) -> Result<Body, Status> {
             Err(Status::unimplemented("it has only pages"))
         }
 
         async fn list_subjects(
             &self,
             _: &Arc<Slot>,
-            _: Sight,
+            _: ReadVisibility,
             _: &v1::ListSubjectsRequest,
         ) -> Result<Body, Status> {
             let earlier_calls = self.calls.fetch_add(1, Ordering::Relaxed);
@@ -343,8 +348,8 @@ mod tests {
             slot: replicator.slot(Kind::Finite, None, Client(1)).unwrap(),
             replicator,
             budgets: Budgets::new(&Metrics::default()),
-            reader: Reader::default(),
-            sight: Sight::Full,
+            reader: ReadAuthorizer::default(),
+            sight: ReadVisibility::Full,
         };
         let mut everything = calls.budgets.long.share_for(Client(2));
         everything.grow(usize::MAX).await;

@@ -152,7 +152,7 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     let index = outcome.first_index;
     let response = answer::response(
         &shared.budgets,
-        pass.client(&request),
+        pass.fairness_key(&request),
         outcome,
         form,
         count,

@@ -10,7 +10,7 @@ mod status_watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{Guard, Permission};
+use raftlog_access::{AccessGuard, Permission};
 use raftlog_proto::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -49,7 +49,7 @@ pub(crate) struct ClusterService {
     pub(crate) downloads: Arc<Semaphore>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) members: Arc<MemberStatuses>,
-    pub(crate) guard: Guard,
+    pub(crate) guard: AccessGuard,
     pub(crate) replicator: watch::Receiver<Connected>,
 }
 

@@ -1,6 +1,6 @@
 //! The lines of the audit log for commands about consumers.
 
-use raftlog_access::{Force, audit_consumer};
+use raftlog_access::{ForceFlag, audit_consumer};
 use raftlog_consumers::{Request, Response, changed_consumer};
 
 use super::identity;
@@ -11,7 +11,7 @@ use crate::grpc::origin::Origin;
 pub(super) struct Command {
     consumer: String,
     target: Option<String>,
-    force: Force,
+    force: ForceFlag,
 }
 
 impl Command {
@@ -25,9 +25,9 @@ impl Command {
             _ => None,
         };
         let force = match request {
-            Request::Retry(request) if request.force => Force::Used,
-            Request::Drop(request) if request.force => Force::Used,
-            _ => Force::Unused,
+            Request::Retry(request) if request.force => ForceFlag::Used,
+            Request::Drop(request) if request.force => ForceFlag::Used,
+            _ => ForceFlag::Unused,
         };
         Some(Self {
             consumer: changed_consumer(request)?.clone(),

@@ -23,7 +23,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
-use raftlog_access::Identity;
+use raftlog_access::CallerIdentity;
 use raftlog_core::Leader;
 use raftlog_net::budget::{Budget, Share};
 use raftlog_net::streams::{self, PIECE_BYTES, Slots};
@@ -145,7 +145,7 @@ impl ConsumerRouter {
             (Err(status), _) if status.code() == Code::PermissionDenied => {
                 self.node
                     .guard
-                    .refused(method, identity(origin), origin.from, status);
+                    .rejected(method, identity(origin), origin.from, status);
             }
             _ => {}
         }
@@ -170,7 +170,7 @@ impl ConsumerRouter {
         }
         let reservation = self.limits.try_reserve(methods::elements(&request), bytes);
         let _reservation = reservation.ok_or_else(refusal::backpressure)?;
-        let mut share = self.answers.share_for(identity(origin).as_client(origin.from));
+        let mut share = self.answers.share_for(identity(origin).fairness_key(origin.from));
         let method = methods::name(&request);
         let is_pull = Kind::of(&request) == Kind::Pull;
         let asks_for_subject = matches!(&request, Request::List(list) if list.subject.is_some());
@@ -212,7 +212,7 @@ impl ConsumerRouter {
         if self.answers.waiting() > 0 {
             // The memory for answers is used up. Leases would expire while their answer waits for it, so the pull waits first.
             self.answers
-                .share_for(identity(origin).as_client(origin.from))
+                .share_for(identity(origin).fairness_key(origin.from))
                 .grow(1)
                 .await;
         }
@@ -312,6 +312,6 @@ impl ConsumerRouter {
     }
 }
 
-fn identity(origin: &Origin) -> &Identity {
-    origin.identity.as_ref().unwrap_or(&Identity::Anonymous)
+fn identity(origin: &Origin) -> &CallerIdentity {
+    origin.identity.as_ref().unwrap_or(&CallerIdentity::Anonymous)
 }

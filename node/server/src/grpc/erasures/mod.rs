@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftlog_access::{Identity, Permission, audit_erasure};
+use raftlog_access::{CallerIdentity, Permission, audit_erasure};
 use raftlog_application::entry::Operations;
 use raftlog_core::Leader;
 use raftlog_proto::v1::history_question::Wanted;
@@ -214,7 +214,7 @@ impl ErasureService {
                 audit_erasure(
                     index,
                     &selection,
-                    origin.identity.as_ref().unwrap_or(&Identity::Anonymous),
+                    origin.identity.as_ref().unwrap_or(&CallerIdentity::Anonymous),
                     origin.from,
                 );
             }

@@ -14,7 +14,7 @@ mod permit;
 mod single;
 pub(crate) mod stream;
 
-use raftlog_access::{Limits, Permission};
+use raftlog_access::{Permission, PrefixAccessLimits};
 use raftlog_application::entry::Operations;
 use raftlog_core::{Leader, Proposal};
 use raftlog_proto::MESSAGE_BYTES_MAX;
@@ -50,8 +50,8 @@ pub(crate) trait Call: Sized {
     fn check(&mut self) -> Result<(usize, usize), Status>;
 
     /// Takes out what a client that is limited to prefixes may not submit. By default, that is everything.
-    fn restrict(&mut self, limits: &Limits) -> Result<Refused, Status> {
-        Err(limits.refuse(Permission::Submit))
+    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<Refused, Status> {
+        Err(limits.reject(Permission::Submit))
     }
 
     /// Adds the outcomes of what [`Call::restrict`] has taken out.

@@ -155,7 +155,7 @@ impl<'a> Permit<'a> {
         if let Some(identity) = intruder {
             service
                 .guard
-                .refused("an operation", identity, origin.from, &status);
+                .rejected("an operation", identity, origin.from, &status);
         }
         status
     }

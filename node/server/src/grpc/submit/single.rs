@@ -1,6 +1,6 @@
 //! `SubmitClientRequest` and `OpenSession`: a single proposal each. If this node has just lost leadership, they follow the new leader.
 
-use raftlog_access::Limits;
+use raftlog_access::PrefixAccessLimits;
 use raftlog_core::{Committed, Proposal, Refusal};
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use tonic::transport::Channel;
@@ -81,7 +81,7 @@ impl Call for v1::OpenSessionRequest {
         Ok((0, 0))
     }
 
-    fn restrict(&mut self, _: &Limits) -> Result<Refused, Status> {
+    fn restrict(&mut self, _: &PrefixAccessLimits) -> Result<Refused, Status> {
         Ok(Refused::new())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_access::Identity;
+use raftlog_access::CallerIdentity;
 use raftlog_application::attributes::{Envelope, check_subject};
 use raftlog_application::entry::{InvalidOperations, OPERATIONS_MAX, Operations, SessionStamp};
 use raftlog_application::proposal::CONDITIONS_MAX;
@@ -68,7 +68,7 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
 pub(crate) struct Sender<'a> {
     /// The ID of the session, and the sequence through which it is acknowledged.
     session: Option<(Arc<str>, u64)>,
-    identity: Option<&'a Identity>,
+    identity: Option<&'a CallerIdentity>,
     /// The scope of the client's idempotency keys. It is computed when the first key needs it.
     scope: Option<String>,
     /// The operations of the current submission.
@@ -77,7 +77,7 @@ pub(crate) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// The sender of a request that has passed [`request`].
-    pub(crate) fn new(request: &v1::AppendRequest, identity: Option<&'a Identity>) -> Self {
+    pub(crate) fn new(request: &v1::AppendRequest, identity: Option<&'a CallerIdentity>) -> Self {
         let id = Some(&request.client_id).filter(|id| !id.is_empty());
         Self {
             session: id.map(|id| (id.as_str().into(), request.acknowledged_through)),

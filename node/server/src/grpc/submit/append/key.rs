@@ -1,13 +1,13 @@
 //! The hashes that stand for idempotency keys. Logs and snapshots store them, so the formulas must not change.
 
-use raftlog_access::Identity;
+use raftlog_access::CallerIdentity;
 use raftlog_application::entry::Operations;
 use raftlog_application::keys::{Digest, KeyStamp};
 
 use ring::digest::{Context, SHA256};
 
 /// The scope of a client's keys: the text that stands for it as the owner of sessions, which covers all its names.
-pub(super) fn scope(identity: Option<&Identity>) -> String {
+pub(super) fn scope(identity: Option<&CallerIdentity>) -> String {
     // No client can have this scope, because an owner is empty or has 22 characters.
     let member = || "member".to_owned();
     identity.map_or_else(String::new, |identity| identity.as_owner().unwrap_or_else(member))
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn only_anonymous_clients_share_a_scope() {
-        let account = Identity::ServiceAccount("member".to_owned());
-        assert_eq!(scope(None), scope(Some(&Identity::Anonymous)));
-        let [anonymous, member, account] = [None, Some(&Identity::Member), Some(&account)].map(scope);
+        let account = CallerIdentity::ServiceAccount("member".to_owned());
+        assert_eq!(scope(None), scope(Some(&CallerIdentity::Anonymous)));
+        let [anonymous, member, account] = [None, Some(&CallerIdentity::Member), Some(&account)].map(scope);
         assert!(anonymous != member && member != account && account != anonymous);
     }
 }

@@ -6,7 +6,7 @@ pub(crate) mod checks;
 mod execution;
 mod key;
 
-use raftlog_access::Limits;
+use raftlog_access::PrefixAccessLimits;
 use raftlog_application::attributes::{FEW_HEADERS_MAX, HEADERS_MAX};
 use raftlog_core::Refusal;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
@@ -32,7 +32,7 @@ impl Call for v1::AppendRequest {
         Ok((self.submissions.len(), checks::request(self)?))
     }
 
-    fn restrict(&mut self, limits: &Limits) -> Result<Refused, Status> {
+    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<Refused, Status> {
         let refused = limits.check_append(self)?;
         for (at, _) in refused.iter().rev() {
             self.submissions.remove(*at);

@@ -10,7 +10,7 @@ use processes::address::Address;
 use processes::certificates::Certificates;
 use processes::cluster::Cluster;
 use processes::events::{self, request, submission};
-use raftlog_access::{Gets, Row, TABLE};
+use raftlog_access::{LimitedClientAccess, MethodAccessRow, TABLE};
 use raftlog_proto::v1::consumers_client::ConsumersClient;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -177,7 +177,10 @@ fn is_readable(text: &str) -> bool {
 impl Caller {
     async fn run(&mut self, rounds: usize) {
         let is_limited = self.is_limited;
-        for row in TABLE.iter().filter(|row| row.gets == Gets::Nothing && is_limited) {
+        for row in TABLE
+            .iter()
+            .filter(|row| row.limited_access == LimitedClientAccess::Nothing && is_limited)
+        {
             self.is_refused(row).await;
         }
         for _ in 0..rounds {
@@ -199,7 +202,10 @@ impl Caller {
             self.note("Pull", &pulled);
             let all = self.http.get("/v1/operations").await;
             self.note("everything", &all);
-            for row in TABLE.iter().filter(|row| row.gets != Gets::Nothing) {
+            for row in TABLE
+                .iter()
+                .filter(|row| row.limited_access != LimitedClientAccess::Nothing)
+            {
                 self.call(row).await;
                 for route in row
                     .routes
@@ -216,7 +222,7 @@ impl Caller {
         self.answers.push(format!("{call}: {answer:?}"));
     }
 
-    async fn is_refused(&mut self, row: &Row) {
+    async fn is_refused(&mut self, row: &MethodAccessRow) {
         for port in [self.node.clone(), self.replicator.clone()] {
             let mut grpc = tonic::client::Grpc::new(port);
             grpc.ready().await.unwrap();
@@ -267,7 +273,7 @@ impl Caller {
     }
 
     /// Makes a random gRPC call of this row.
-    async fn call(&mut self, row: &Row) {
+    async fn call(&mut self, row: &MethodAccessRow) {
         let mut operations = OperationsClient::new(self.node.clone());
         match row.rpc {
             "Operations/Append" => {
@@ -306,7 +312,7 @@ impl Caller {
                 self.note(row.rpc, &status);
             }
             // The routes make the same calls, and have all their answers but the hashes of a pull.
-            _ if row.gets == Gets::OwnConsumers => assert!(!row.routes.is_empty()),
+            _ if row.limited_access == LimitedClientAccess::OwnConsumers => assert!(!row.routes.is_empty()),
             _ => {
                 for port in [self.node.clone(), self.replicator.clone()] {
                     self.read(row.rpc, OperationLogClient::new(port)).await;

@@ -1,4 +1,4 @@
-//! The guard for requests that are not gRPC, but stand for one of its methods.
+//! Authorizes requests that are not gRPC, but map to a gRPC method.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -8,30 +8,30 @@ use raftlog_net::budget::Client;
 use raftlog_net::listener::Caller;
 use tonic::Status;
 
-use crate::call::Call;
-use crate::guard::{Changed, Guard};
-use crate::identity::Identity;
-use crate::layer::{END_MAX, cancellation, revocation};
-use crate::limits::Limits;
-use crate::reader::Reader;
+use crate::call::CallAuthContext;
+use crate::guard::{AccessChangeWatcher, AccessGuard};
+use crate::identity::CallerIdentity;
+use crate::layer::{REVOCATION_GRACE, cancellation, revocation};
+use crate::limits::PrefixAccessLimits;
+use crate::reader::ReadAuthorizer;
 
-/// The permission of a request, for as long as the rules allow it. It is empty if the guard can refuse no call, now or later.
-pub struct Pass(Option<Box<Checked>>);
+/// The permission of a request, for as long as the rules allow it. It is empty if the guard can reject no call, now or later.
+pub struct AccessPermit(Option<Box<AuthorizedRequest>>);
 
-/// A request to a guard that can refuse calls.
-struct Checked {
-    guard: Guard,
-    call: Call,
+/// A request that an active guard has authorized.
+struct AuthorizedRequest {
+    guard: AccessGuard,
+    call: CallAuthContext,
     /// Notices the changes since before the first check.
-    changed: Changed,
-    identity: Identity,
+    changed: AccessChangeWatcher,
+    identity: CallerIdentity,
 }
 
-impl Guard {
+impl AccessGuard {
     /// Checks a client's request like a call of the gRPC method with this path.
-    pub async fn admit(&self, path: &str, request: &Parts) -> Result<Pass, Status> {
+    pub async fn admit(&self, path: &str, request: &Parts) -> Result<AccessPermit, Status> {
         if !self.is_active() {
-            return Ok(Pass(None));
+            return Ok(AccessPermit(None));
         }
         let caller = Caller::of(&request.extensions);
         assert!(
@@ -39,10 +39,10 @@ impl Guard {
             "a call without a connection would count as that of a member"
         );
         let changed = self.watch();
-        let mut call = Call::direct(path, request, caller.cloned());
+        let mut call = CallAuthContext::direct(path, request, caller.cloned());
         // Boxed, so that requests without a guard do not carry its size.
         let identity = Box::pin(self.authorize(&mut call, &request.headers)).await?;
-        Ok(Pass(Some(Box::new(Checked {
+        Ok(AccessPermit(Some(Box::new(AuthorizedRequest {
             guard: self.clone(),
             call,
             changed,
@@ -51,34 +51,36 @@ impl Guard {
     }
 }
 
-impl Pass {
+impl AccessPermit {
     /// The client; `None` while every client may do everything.
-    pub fn identity(&self) -> Option<&Identity> {
+    pub fn identity(&self) -> Option<&CallerIdentity> {
         self.0.as_ref().map(|checked| &checked.identity)
     }
 
-    /// Stands for the client of the request in the queues for memory.
-    pub fn client(&self, request: &Parts) -> Client {
+    /// The key by which memory budgets queue this request's client fairly.
+    pub fn fairness_key(&self, request: &Parts) -> Client {
         let from = Caller::of(&request.extensions).and_then(Caller::address);
-        self.identity().unwrap_or(&Identity::Anonymous).as_client(from)
+        self.identity()
+            .unwrap_or(&CallerIdentity::Anonymous)
+            .fairness_key(from)
     }
 
     /// Present if the client has its permission only for some prefixes.
-    pub fn limits(&self) -> Option<&Arc<Limits>> {
+    pub fn limits(&self) -> Option<&Arc<PrefixAccessLimits>> {
         self.0.as_ref()?.call.limits.as_ref()
     }
 
-    /// The client of a request that stands for a call of `OperationLog`.
-    pub fn reader(&self) -> Reader {
+    /// The read authorizer for a request that maps to a call of `OperationLog`.
+    pub fn reader(&self) -> ReadAuthorizer {
         let reader = self.0.as_ref().map(|checked| checked.call.reader.clone());
-        reader.map_or_else(Reader::default, |it| {
+        reader.map_or_else(ReadAuthorizer::default, |it| {
             it.expect("the request was admitted as a read")
         })
     }
 
-    /// Waits for an answer. If that does not come soon after the permission was removed, the outcome is unknown. A pull of a
-    /// consumer is refused at once instead, because it would answer with operations.
-    pub async fn while_valid<T>(&self, answer: impl Future<Output = T>) -> Result<T, Status> {
+    /// Waits for a response. If that does not come soon after the permission was revoked, the outcome is unknown. A pull of a consumer is
+    /// rejected at once instead, because it would return operations.
+    pub async fn while_valid<T>(&self, response: impl Future<Output = T>) -> Result<T, Status> {
         let cancelled = async {
             match &self.0 {
                 Some(it) => Box::pin(cancellation(&it.guard, &it.call, it.changed.clone())).await,
@@ -87,7 +89,7 @@ impl Pass {
         };
         tokio::select! {
             biased;
-            answer = answer => Ok(answer),
+            response = response => Ok(response),
             status = cancelled => Err(status),
         }
     }
@@ -102,7 +104,7 @@ impl Pass {
 
     /// Gives the client of a revoked stream some time to read its end, and then closes its connection.
     pub async fn close_connection_soon(&self) {
-        tokio::time::sleep(END_MAX).await;
+        tokio::time::sleep(REVOCATION_GRACE).await;
         if let Some(checked) = &self.0 {
             checked.call.close();
         }

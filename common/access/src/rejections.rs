@@ -1,4 +1,4 @@
-//! The gRPC statuses with which a call is refused because of its client.
+//! The gRPC statuses with which a call is rejected because of its client.
 
 use raftlog_proto::{error, reason};
 use tonic::{Code, Status};
@@ -13,7 +13,7 @@ pub(crate) fn unauthenticated(why: &str) -> Status {
 /// The certificate of an open connection or the token of an open call has expired. The client has usually renewed it long ago, so this is a
 /// status that clients retry. The retry is [`unauthenticated`] if they have not.
 pub(crate) fn expired(path: &str) -> Status {
-    // The unanswered operations of a stream may have been appended.
+    // The unacknowledged operations of a stream may have been appended.
     let reason = if is_submit_stream(path) {
         reason::TIMED_OUT
     } else {
