@@ -1,4 +1,4 @@
-//! A block: the operations that are compressed together, and so the least that a read expands.
+//! A block: the operations that are compressed together, and so the smallest unit that a read decompresses.
 
 use std::ops::Range;
 
@@ -6,23 +6,23 @@ use bytes::Bytes;
 use raftlog_replicate_log::{Operation, OperationPosition};
 
 use crate::compression;
-use crate::damage::Damage;
-use crate::record::{Previous, RECORD_BYTES_MAX, STUB_GROWTH_MAX};
+use crate::corruption::ChunkCorruption;
+use crate::record::{RECORD_BYTES_MAX, RecordDeltaBase, TOMBSTONE_GROWTH_MAX};
 
 /// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
-/// No block expands to more, even if its operations become stubs.
+/// Maximum uncompressed size of a block, even if its operations become tombstones.
 pub(crate) const BLOCK_BYTES_MAX: usize =
-    BLOCK_BYTES + RECORD_BYTES_MAX + BLOCK_OPERATIONS_MAX * STUB_GROWTH_MAX;
+    BLOCK_BYTES + RECORD_BYTES_MAX + BLOCK_OPERATIONS_MAX * TOMBSTONE_GROWTH_MAX;
 /// A block also ends with this many operations, because a tiny operation takes much more memory than its record.
 pub(crate) const BLOCK_OPERATIONS_MAX: usize = 1_024;
 
 /// A block, as the table describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Block {
+pub struct ChunkBlock {
     pub(crate) offset: usize,
     pub(crate) stored_bytes: usize,
-    pub(crate) expanded_bytes: usize,
+    pub(crate) uncompressed_bytes: usize,
     pub(crate) crc: u32,
     /// The position before its first operation.
     pub before: OperationPosition,
@@ -30,65 +30,66 @@ pub struct Block {
     pub last: OperationPosition,
 }
 
-impl Block {
-    /// Its place in the chunk.
+impl ChunkBlock {
+    /// Its byte range in the chunk.
     pub fn extent(&self) -> Range<usize> {
         self.offset..self.offset + self.stored_bytes
     }
 
     /// The length of its records.
-    pub fn expanded_bytes(&self) -> usize {
-        self.expanded_bytes
+    pub fn uncompressed_bytes(&self) -> usize {
+        self.uncompressed_bytes
     }
 
     pub(crate) fn is_within_limits(&self) -> bool {
         let operations = self.last.index.since(self.before.index);
         (1..=BLOCK_OPERATIONS_MAX as u64).contains(&operations)
-            && self.stored_bytes <= self.expanded_bytes
-            && self.expanded_bytes <= BLOCK_BYTES_MAX
+            && self.stored_bytes <= self.uncompressed_bytes
+            && self.uncompressed_bytes <= BLOCK_BYTES_MAX
     }
 
-    pub(crate) fn check(&self, stored: &[u8]) -> Result<(), Damage> {
+    pub(crate) fn check(&self, stored: &[u8]) -> Result<(), ChunkCorruption> {
         check_part(stored, self.extent(), self.crc)
     }
 
-    /// Checks and expands the bytes at [`Block::extent`].
-    pub fn expand(&self, stored: Bytes) -> Result<Operations, Damage> {
+    /// Checks and decompresses the bytes at [`ChunkBlock::extent`].
+    pub fn decompress(&self, stored: Bytes) -> Result<BlockOperationIter, ChunkCorruption> {
         self.check(&stored)?;
-        let records = if self.stored_bytes == self.expanded_bytes {
+        let records = if self.stored_bytes == self.uncompressed_bytes {
             stored
         } else {
-            compression::expand(&stored, self.expanded_bytes).ok_or(Damage::Block(self.offset))?
+            compression::decompress(&stored, self.uncompressed_bytes)
+                .ok_or(ChunkCorruption::Block(self.offset))?
         };
-        Ok(Operations {
+        Ok(BlockOperationIter {
             block: *self,
             records,
-            previous: Previous::before_block(self.before),
+            previous: RecordDeltaBase::before_block(self.before),
         })
     }
 }
 
 /// Checks the bytes that were read for a block or a page.
-pub(crate) fn check_part(bytes: &[u8], extent: Range<usize>, crc: u32) -> Result<(), Damage> {
+pub(crate) fn check_part(bytes: &[u8], extent: Range<usize>, crc: u32) -> Result<(), ChunkCorruption> {
     if bytes.len() != extent.len() {
-        return Err(Damage::CutShort);
+        return Err(ChunkCorruption::Truncated);
     }
     if crc32fast::hash(bytes) != crc {
-        return Err(Damage::Crc(extent.start));
+        return Err(ChunkCorruption::Crc(extent.start));
     }
     Ok(())
 }
 
 /// The operations of a block, which share its buffer. None follows an error.
 #[derive(Debug)]
-pub struct Operations {
-    block: Block,
+pub struct BlockOperationIter {
+    block: ChunkBlock,
     records: Bytes,
-    previous: Previous,
+    previous: RecordDeltaBase,
 }
 
-impl Iterator for Operations {
-    type Item = Result<Operation, Damage>;
+impl Iterator for BlockOperationIter {
+    type Item = Result<Operation, ChunkCorruption>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let last = self.block.last;
@@ -101,8 +102,8 @@ impl Iterator for Operations {
             Ok(operation) if operation.position() == last && self.records.is_empty() => {
                 return Some(Ok(operation));
             }
-            Ok(_) => Damage::Block(self.block.offset),
-            Err(flaw) => Damage::Record(index, flaw),
+            Ok(_) => ChunkCorruption::Block(self.block.offset),
+            Err(defect) => ChunkCorruption::Record(index, defect),
         };
         self.previous.position = last;
         Some(Err(damage))

@@ -4,28 +4,28 @@ use bytes::Bytes;
 use raftlog_replicate_log::erasure::Mask;
 use raftlog_replicate_log::{Operation, OperationPosition};
 
-use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, Block};
+use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, ChunkBlock};
 use crate::compression;
-use crate::damage::Damage;
-use crate::record::{Previous, STUB_GROWTH_MAX};
-use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, EXPANDED_BYTES_MAX};
+use crate::corruption::ChunkCorruption;
+use crate::record::{RecordDeltaBase, TOMBSTONE_GROWTH_MAX};
+use crate::table::{self, BLOCKS_MAX, CHUNK_BYTES_MAX, UNCOMPRESSED_BYTES_MAX};
 
-/// The hashes of a stub take this many bytes, because they do not compress.
-const STUB_STORED_BYTES: usize = 16;
+/// The hashes of a tombstone take this many bytes, because they do not compress.
+const TOMBSTONE_STORED_BYTES: usize = 16;
 
 /// A chunk that takes further operations. After an error it must be dropped.
 #[derive(Debug)]
 pub struct ChunkBuilder {
     before: OperationPosition,
     /// The complete blocks, with their offsets in `stored`.
-    blocks: Vec<Block>,
+    blocks: Vec<ChunkBlock>,
     stored: Vec<u8>,
-    expanded_bytes: usize,
+    uncompressed_bytes: usize,
     operations: usize,
     /// The records of the open block, and their operations.
     records: Vec<u8>,
     originals: Vec<Operation>,
-    previous: Previous,
+    previous: RecordDeltaBase,
 }
 
 impl ChunkBuilder {
@@ -35,11 +35,11 @@ impl ChunkBuilder {
             before,
             blocks: Vec::new(),
             stored: Vec::new(),
-            expanded_bytes: 0,
+            uncompressed_bytes: 0,
             operations: 0,
             records: Vec::new(),
             originals: Vec::new(),
-            previous: Previous::before_block(before),
+            previous: RecordDeltaBase::before_block(before),
         }
     }
 
@@ -63,17 +63,17 @@ impl ChunkBuilder {
         self.stored.len()
     }
 
-    /// Whether another operation could exceed a limit of the format, now or as a stub.
+    /// Whether another operation could exceed a limit of the format, now or as a tombstone.
     pub fn is_full(&self) -> bool {
-        let stored_bytes = self.stored.len() + self.operations * STUB_STORED_BYTES;
-        let expanded_bytes = self.expanded_bytes + self.operations * STUB_GROWTH_MAX;
+        let stored_bytes = self.stored.len() + self.operations * TOMBSTONE_STORED_BYTES;
+        let expanded_bytes = self.uncompressed_bytes + self.operations * TOMBSTONE_GROWTH_MAX;
         self.blocks.len() == BLOCKS_MAX
-            || table::front_bytes(BLOCKS_MAX) + stored_bytes + BLOCK_BYTES_MAX > CHUNK_BYTES_MAX
-            || expanded_bytes + BLOCK_BYTES_MAX > EXPANDED_BYTES_MAX
+            || table::header_and_table_bytes(BLOCKS_MAX) + stored_bytes + BLOCK_BYTES_MAX > CHUNK_BYTES_MAX
+            || expanded_bytes + BLOCK_BYTES_MAX > UNCOMPRESSED_BYTES_MAX
     }
 
     /// Adds the next operation to a chunk that is not full. If it does not continue the hashes, this or a later call fails.
-    pub fn push(&mut self, operation: Operation) -> Result<(), Damage> {
+    pub fn push(&mut self, operation: Operation) -> Result<(), ChunkCorruption> {
         assert!(!self.is_full(), "a full chunk takes no operation");
         self.add(operation);
         if self.records.len() >= BLOCK_BYTES || self.originals.len() == BLOCK_OPERATIONS_MAX {
@@ -83,34 +83,34 @@ impl ChunkBuilder {
     }
 
     /// Completes the open block, if there is one. The chunk may then be full.
-    pub fn end_block(&mut self) -> Result<(), Damage> {
+    pub fn end_block(&mut self) -> Result<(), ChunkCorruption> {
         if self.originals.is_empty() {
             return Ok(());
         }
         self.close_block()
     }
 
-    /// Adds a block of another chunk without compressing it again. The caller has expanded and checked it.
-    pub fn push_block(&mut self, block: Block, stored: &[u8]) {
+    /// Adds a block of another chunk without compressing it again. The caller has decompressed and checked it.
+    pub fn push_block(&mut self, block: ChunkBlock, stored: &[u8]) {
         assert!(!self.is_full(), "a full chunk takes no block");
         self.add_block(block, stored);
     }
 
-    fn add_block(&mut self, block: Block, stored: &[u8]) {
+    fn add_block(&mut self, block: ChunkBlock, stored: &[u8]) {
         assert!(self.originals.is_empty(), "the open block was ended");
         let end = self.blocks.last().map_or(self.before, |last| last.last);
         assert_eq!(block.before, end, "blocks adjoin");
         let offset = self.stored.len();
         self.stored.extend_from_slice(stored);
-        self.expanded_bytes += block.expanded_bytes;
+        self.uncompressed_bytes += block.uncompressed_bytes;
         self.operations +=
             usize::try_from(block.last.index.since(end.index)).expect("a block has few operations");
-        self.blocks.push(Block { offset, ..block });
-        self.previous = Previous::before_block(block.last);
+        self.blocks.push(ChunkBlock { offset, ..block });
+        self.previous = RecordDeltaBase::before_block(block.last);
     }
 
     /// The bytes of a chunk that is not empty.
-    pub fn finish(mut self, owner: u64) -> Result<Bytes, Damage> {
+    pub fn finish(mut self, owner: u64) -> Result<Bytes, ChunkCorruption> {
         self.end_block()?;
         let mut chunk = table::encode(owner, &self.blocks);
         chunk.extend_from_slice(&self.stored);
@@ -123,22 +123,22 @@ impl ChunkBuilder {
         self.originals.push(operation);
     }
 
-    fn close_block(&mut self) -> Result<(), Damage> {
+    fn close_block(&mut self) -> Result<(), ChunkCorruption> {
         let stored =
             compression::compress(&self.records).unwrap_or_else(|| Bytes::copy_from_slice(&self.records));
-        let block = Block {
+        let block = ChunkBlock {
             offset: self.stored.len(),
             stored_bytes: stored.len(),
-            expanded_bytes: self.records.len(),
+            uncompressed_bytes: self.records.len(),
             crc: crc32fast::hash(&stored),
             before: self.blocks.last().map_or(self.before, |block| block.last),
             last: self.last(),
         };
-        let mut decoded = block.expand(stored.clone())?;
+        let mut decoded = block.decompress(stored.clone())?;
         for original in self.originals.drain(..) {
             let index = original.index;
             if decoded.next() != Some(Ok(original)) {
-                return Err(Damage::Unfaithful(index));
+                return Err(ChunkCorruption::RoundTripMismatch(index));
             }
         }
         self.records.clear();
@@ -147,14 +147,15 @@ impl ChunkBuilder {
     }
 }
 
-/// A chunk with the same positions and blocks, in which the selected operations are stubs. `None` if the chunk obeys the mask already.
-pub fn rewrite(chunk: &Bytes, mask: &Mask) -> Result<Option<Bytes>, Damage> {
+/// A chunk with the same positions and blocks, in which the selected operations are tombstones. `None` if the mask is already applied to
+/// the chunk.
+pub fn rewrite(chunk: &Bytes, mask: &Mask) -> Result<Option<Bytes>, ChunkCorruption> {
     let (head, blocks) = table::verify(chunk)?;
     let mut builder = ChunkBuilder::after(head.before);
     let mut has_changed = false;
     for block in blocks {
         let stored = chunk.slice(block.extent());
-        let mut operations = block.expand(stored.clone())?.collect::<Result<Vec<_>, _>>()?;
+        let mut operations = block.decompress(stored.clone())?.collect::<Result<Vec<_>, _>>()?;
         if mask.apply(&mut operations) {
             has_changed = true;
             for operation in operations {

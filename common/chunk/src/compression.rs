@@ -10,7 +10,7 @@ const LEVEL: i32 = 1;
 
 thread_local! {
     static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::default();
-    static EXPANDER: RefCell<DCtx<'static>> = RefCell::default();
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::default();
 }
 
 /// A frame with these bytes, unless it would be as long as they are.
@@ -21,9 +21,9 @@ pub(crate) fn compress(plain: &[u8]) -> Option<Bytes> {
 }
 
 /// The bytes in a frame. `None` if it is invalid or has more than `bytes_max`, whatever length it claims.
-pub(crate) fn expand(frame: &[u8], bytes_max: usize) -> Option<Bytes> {
+pub(crate) fn decompress(frame: &[u8], bytes_max: usize) -> Option<Bytes> {
     let mut plain = Vec::with_capacity(bytes_max);
-    EXPANDER
+    DECOMPRESSOR
         .with_borrow_mut(|context| context.decompress(&mut plain, frame))
         .ok()?;
     Some(plain.into())

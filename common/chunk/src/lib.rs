@@ -1,19 +1,19 @@
 //! A *chunk* holds consecutive operations, compressed. A replicator keeps its history in chunks, and an archive has them in its segments.
 //!
-//! A chunk is a head, a table and blocks. The head has the CRC of each page of the table, and a page has the CRC of each of its blocks. So
-//! three short reads find and check any operation, and no part of another chunk passes. Numbers are little-endian. A *position* is
+//! A chunk is a header, a table and blocks. The header has the CRC of each page of the table, and a page has the CRC of each of its blocks.
+//! So three short reads find and check any operation, and no part of another chunk passes. Numbers are little-endian. A *position* is
 //! `index u64, term u64, running_hash u64, attributes_hash u64`.
 //!
 //! | part | bytes | |
 //! | --- | --- | --- |
-//! | [`Head`] | 8 + 8 | `rlchunk1`; the owner |
+//! | [`ChunkHeader`] | 8 + 8 | `rlchunk1`; the owner |
 //! | | 32 + 32 | the positions before the first operation and of the last |
 //! | | 4 + 2 | length of the chunk; number of blocks |
 //! | | 8 + 4 for each page | its first index; its CRC-32 |
 //! | | 4 | CRC-32 of all fields above |
-//! | each [`Page`], for 32 blocks | 32 + 4 | the position before its first block; the offset of that block |
+//! | each [`ChunkTablePage`], for 32 blocks | 32 + 4 | the position before its first block; the offset of that block |
 //! | | 4 + 4 + 4 + 32 for each block | stored length; expanded length; CRC-32 of the stored bytes; position of its last operation |
-//! | each [`Block`] | | a zstd frame, or plain [records](record) if both lengths are equal |
+//! | each [`ChunkBlock`] | | a zstd frame, or plain [records](record) if both lengths are equal |
 //!
 //! The hashes of single operations are computed when a block is read, because hashes do not compress. There are no dictionaries, because
 //! they would keep data that were erased.
@@ -21,7 +21,7 @@
 mod block;
 mod builder;
 mod compression;
-mod damage;
+mod corruption;
 pub mod record;
 mod table;
 #[cfg(test)]
@@ -30,17 +30,19 @@ mod tests;
 use bytes::Bytes;
 use raftlog_replicate_log::Operation;
 
-pub use block::{Block, Operations};
+pub use block::{BlockOperationIter, ChunkBlock};
 pub use builder::{ChunkBuilder, rewrite};
-pub use damage::Damage;
-pub use table::{CHUNK_BYTES_MAX, HEAD_BYTES_MAX, Head, Page, REWRITTEN_BYTES_MAX, verify};
+pub use corruption::ChunkCorruption;
+pub use table::{
+    CHUNK_BYTES_MAX, ChunkHeader, ChunkTablePage, HEADER_BYTES_MAX, REWRITTEN_BYTES_MAX, verify,
+};
 
-/// Reads the chunk with which `bytes` begin. [`Head::bytes`] says where it ends.
-pub fn decode(bytes: &Bytes) -> Result<(Head, Vec<Operation>), Damage> {
+/// Reads the chunk with which `bytes` begin. [`ChunkHeader::bytes`] says where it ends.
+pub fn decode(bytes: &Bytes) -> Result<(ChunkHeader, Vec<Operation>), ChunkCorruption> {
     let (head, blocks) = verify(bytes)?;
     let mut operations = Vec::new();
     for block in blocks {
-        for operation in block.expand(bytes.slice(block.extent()))? {
+        for operation in block.decompress(bytes.slice(block.extent()))? {
             operations.push(operation?);
         }
     }

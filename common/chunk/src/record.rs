@@ -2,17 +2,17 @@
 //!
 //! | field | present |
 //! | --- | --- |
-//! | kind: (1) it has attributes; (2) it is a stub | always |
+//! | kind: (1) it has attributes; (2) it is a tombstone | always |
 //! | the difference of its term to the previous term | always |
 //! | the difference of its time to the previous time in the block, or to 0 | with attributes |
 //! | flags: (1) the submission continues; (2) a submitter follows; (4) an envelope follows | with attributes |
 //! | the submitter, which is otherwise the previous one in the block, or anonymous | by flag |
-//! | the [`Envelope`] with subject and headers | by flag |
-//! | the data | unless it is a stub |
-//! | the running hash and the attributes hash, as little-endian u64 | in a stub |
+//! | the [`OperationEnvelope`] with subject and headers | by flag |
+//! | the data | unless it is a tombstone |
+//! | the running hash and the attributes hash, as little-endian u64 | in a tombstone |
 //!
-//! A *stub* stands for an erased operation. Its data are [`STUB_DATA`]. It keeps the hashes of the original, from which those of the next
-//! operation continue.
+//! A *tombstone* stands for an erased operation. Its data are [`TOMBSTONE_DATA`]. It keeps the hashes of the original, from which those of
+//! the next operation continue.
 //!
 //! The uncompressed segments of archives have the same fields in another frame, so the functions for single fields are public.
 
@@ -28,8 +28,8 @@ use raftlog_replicate_log::{Operation, OperationPosition};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
-/// A stub is at most this much longer than the record that it replaces: it has two hashes and a header.
-pub(crate) const STUB_GROWTH_MAX: usize = 40;
+/// A tombstone is at most this much longer than the record that it replaces: it has two hashes and a header.
+pub(crate) const TOMBSTONE_GROWTH_MAX: usize = 40;
 /// A record has seven varints of at most ten bytes.
 const NUMBERS_BYTES_MAX: usize = 7 * 10;
 pub(crate) const RECORD_BYTES_MAX: usize =
@@ -37,7 +37,7 @@ pub(crate) const RECORD_BYTES_MAX: usize =
 
 /// Bits of the kind.
 const HAS_ATTRIBUTES: u64 = 1;
-const IS_STUB: u64 = 2;
+const IS_TOMBSTONE: u64 = 2;
 
 /// Flags of attributes.
 const CONTINUES: u64 = 1;
@@ -47,9 +47,9 @@ const HAS_ENVELOPE: u64 = 4;
 /// Why an operation cannot be decoded. Its text continues "operation N".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
-pub enum Flaw {
+pub enum ChunkRecordError {
     #[error("is cut short")]
-    CutShort,
+    Truncated,
     #[error("has unknown flags")]
     Flags,
     #[error("has an invalid submitter")]
@@ -60,13 +60,13 @@ pub enum Flaw {
 
 /// The values that the next record of a block is relative to.
 #[derive(Debug)]
-pub(crate) struct Previous {
+pub(crate) struct RecordDeltaBase {
     pub(crate) position: OperationPosition,
     /// Only the time and the submitter are set.
     attributes: Attributes,
 }
 
-impl Previous {
+impl RecordDeltaBase {
     pub(crate) fn before_block(position: OperationPosition) -> Self {
         Self {
             position,
@@ -75,7 +75,8 @@ impl Previous {
     }
 
     pub(crate) fn put(&mut self, operation: &Operation, out: &mut Vec<u8>) {
-        let kind = bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_STUB, operation.is_erased);
+        let kind =
+            bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_TOMBSTONE, operation.is_erased);
         encode_varint(kind, out);
         encode_varint(operation.term.0.wrapping_sub(self.position.term.0), out);
         if let Some(attributes) = &operation.attributes {
@@ -90,10 +91,10 @@ impl Previous {
         self.advance(operation);
     }
 
-    pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<Operation, Flaw> {
+    pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<Operation, ChunkRecordError> {
         let kind = get_number(from)?;
-        if kind & !(HAS_ATTRIBUTES | IS_STUB) != 0 {
-            return Err(Flaw::Flags);
+        if kind & !(HAS_ATTRIBUTES | IS_TOMBSTONE) != 0 {
+            return Err(ChunkRecordError::Flags);
         }
         let mut operation = Operation {
             index: self.position.index + 1,
@@ -101,13 +102,13 @@ impl Previous {
             running_hash: 0,
             data: Bytes::from_static(STUB_DATA),
             attributes: None,
-            is_erased: kind & IS_STUB != 0,
+            is_erased: kind & IS_TOMBSTONE != 0,
         };
         if kind & HAS_ATTRIBUTES != 0 {
             operation.attributes = Some(get_attributes(from, &self.attributes)?);
         }
         let mut stored_hash = None;
-        if kind & IS_STUB == 0 {
+        if kind & IS_TOMBSTONE == 0 {
             operation.data = get_bytes(from)?;
             operation.running_hash = operation.expected_hash(self.position);
         } else {
@@ -153,19 +154,19 @@ pub fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut 
 }
 
 /// Takes the output of [`put_attributes`], and leaves the hash at 0.
-pub fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, Flaw> {
+pub fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, ChunkRecordError> {
     let time = UnixMicros(previous.time.0.wrapping_add(get_number(from)?));
     let flags = get_number(from)?;
     if flags & !(CONTINUES | HAS_SUBMITTER | HAS_ENVELOPE) != 0 {
-        return Err(Flaw::Flags);
+        return Err(ChunkRecordError::Flags);
     }
     let submitter = match flags & HAS_SUBMITTER {
         0 => previous.submitter.clone(),
-        _ => Submitter::new(get_bytes(from)?).map_err(|_| Flaw::Submitter)?,
+        _ => Submitter::new(get_bytes(from)?).map_err(|_| ChunkRecordError::Submitter)?,
     };
     let envelope = match flags & HAS_ENVELOPE {
         0 => Envelope::default(),
-        _ => Envelope::decode(get_bytes(from)?).map_err(|_| Flaw::Envelope)?,
+        _ => Envelope::decode(get_bytes(from)?).map_err(|_| ChunkRecordError::Envelope)?,
     };
     Ok(Attributes {
         envelope,
@@ -183,19 +184,19 @@ pub fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Takes the output of [`put_bytes`], without a copy.
-pub fn get_bytes(from: &mut Bytes) -> Result<Bytes, Flaw> {
+pub fn get_bytes(from: &mut Bytes) -> Result<Bytes, ChunkRecordError> {
     let length = usize::try_from(get_number(from)?).unwrap_or(usize::MAX);
     if length > OPERATION_BYTES_MAX || length > from.remaining() {
-        return Err(Flaw::CutShort);
+        return Err(ChunkRecordError::Truncated);
     }
     Ok(from.split_to(length))
 }
 
 /// Takes a varint.
-pub fn get_number(from: &mut Bytes) -> Result<u64, Flaw> {
-    decode_varint(from).map_err(|_| Flaw::CutShort)
+pub fn get_number(from: &mut Bytes) -> Result<u64, ChunkRecordError> {
+    decode_varint(from).map_err(|_| ChunkRecordError::Truncated)
 }
 
-fn get_hash(from: &mut Bytes) -> Result<u64, Flaw> {
-    from.try_get_u64_le().map_err(|_| Flaw::CutShort)
+fn get_hash(from: &mut Bytes) -> Result<u64, ChunkRecordError> {
+    from.try_get_u64_le().map_err(|_| ChunkRecordError::Truncated)
 }

@@ -1,4 +1,4 @@
-//! The head and the table of a chunk, which lead from an index to its block.
+//! The header and the table of a chunk, which lead from an index to its block.
 
 use std::ops::Range;
 
@@ -6,40 +6,40 @@ use bytes::{Buf as _, BufMut as _};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 
-use crate::block::{Block, check_part};
-use crate::damage::Damage;
+use crate::block::{ChunkBlock, check_part};
+use crate::corruption::ChunkCorruption;
 
-/// No new chunk is longer, so that replacing one takes little time and space.
+/// Maximum size of a new chunk, so that replacing one takes little time and space.
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
-/// A new chunk leaves room for stubs, but nothing guarantees how well its blocks compress after an erasure. This limit always holds.
-pub const REWRITTEN_BYTES_MAX: usize = front_bytes(BLOCKS_MAX) + EXPANDED_BYTES_MAX;
-/// No chunk expands to more.
-pub(crate) const EXPANDED_BYTES_MAX: usize = 64 << 20;
+/// A new chunk leaves room for tombstones, but nothing guarantees how well its blocks compress after an erasure. This limit always holds.
+pub const REWRITTEN_BYTES_MAX: usize = header_and_table_bytes(BLOCKS_MAX) + UNCOMPRESSED_BYTES_MAX;
+/// Maximum uncompressed size of a chunk.
+pub(crate) const UNCOMPRESSED_BYTES_MAX: usize = 64 << 20;
 pub(crate) const BLOCKS_MAX: usize = 1_024;
-/// A read of this many bytes gets the whole head.
-pub const HEAD_BYTES_MAX: usize = head_bytes(BLOCKS_MAX);
+/// A read of this many bytes gets the whole header.
+pub const HEADER_BYTES_MAX: usize = header_bytes(BLOCKS_MAX);
 
 const MAGIC: u64 = u64::from_le_bytes(*b"rlchunk1");
 const BLOCKS_PER_PAGE: usize = 32;
 
 const POSITION_BYTES: usize = 32;
-const HEAD_FIXED_BYTES: usize = 8 + 8 + 2 * POSITION_BYTES + 4 + 2 + 4;
-const HEAD_BYTES_PER_PAGE: usize = 8 + 4;
+const HEADER_FIXED_BYTES: usize = 8 + 8 + 2 * POSITION_BYTES + 4 + 2 + 4;
+const HEADER_BYTES_PER_PAGE: usize = 8 + 4;
 const PAGE_FIXED_BYTES: usize = POSITION_BYTES + 4;
 const PAGE_BYTES_PER_BLOCK: usize = 4 + 4 + 4 + POSITION_BYTES;
 
-const fn head_bytes(blocks: usize) -> usize {
-    HEAD_FIXED_BYTES + blocks.div_ceil(BLOCKS_PER_PAGE) * HEAD_BYTES_PER_PAGE
+const fn header_bytes(blocks: usize) -> usize {
+    HEADER_FIXED_BYTES + blocks.div_ceil(BLOCKS_PER_PAGE) * HEADER_BYTES_PER_PAGE
 }
 
-/// The length of head and table for this many blocks.
-pub(crate) const fn front_bytes(blocks: usize) -> usize {
-    head_bytes(blocks) + blocks.div_ceil(BLOCKS_PER_PAGE) * PAGE_FIXED_BYTES + blocks * PAGE_BYTES_PER_BLOCK
+/// The length of header and table for this many blocks.
+pub(crate) const fn header_and_table_bytes(blocks: usize) -> usize {
+    header_bytes(blocks) + blocks.div_ceil(BLOCKS_PER_PAGE) * PAGE_FIXED_BYTES + blocks * PAGE_BYTES_PER_BLOCK
 }
 
 /// The beginning of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Head {
+pub struct ChunkHeader {
     /// The ID of the data directory or the cluster that the chunk was written for.
     pub owner: u64,
     /// The position before the first operation.
@@ -48,26 +48,26 @@ pub struct Head {
     pub last: OperationPosition,
     /// The length of the whole chunk.
     pub bytes: usize,
-    /// The CRC of the head. It depends on every byte of the chunk, through the CRCs of pages and blocks.
+    /// The CRC of the header. It depends on every byte of the chunk, through the CRCs of pages and blocks.
     pub crc: u32,
-    pages: Vec<Page>,
+    pages: Vec<ChunkTablePage>,
 }
 
-/// A page of the table, as the head describes it.
+/// A page of the table, as the header describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Page {
+pub struct ChunkTablePage {
     first: OperationIndex,
     offset: usize,
     blocks: usize,
     crc: u32,
 }
 
-impl Head {
-    /// Reads the head with which `bytes` begin.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Damage> {
+impl ChunkHeader {
+    /// Reads the header with which `bytes` begin.
+    pub fn decode(bytes: &[u8]) -> Result<Self, ChunkCorruption> {
         let mut from = bytes;
         if from.try_get_u64_le()? != MAGIC {
-            return Err(Damage::Format);
+            return Err(ChunkCorruption::Format);
         }
         let mut head = Self {
             owner: from.try_get_u64_le()?,
@@ -79,11 +79,11 @@ impl Head {
         };
         let blocks = usize::from(from.try_get_u16_le()?);
         if !(1..=BLOCKS_MAX).contains(&blocks) || head.bytes > REWRITTEN_BYTES_MAX {
-            return Err(Damage::Table);
+            return Err(ChunkCorruption::Table);
         }
-        let mut offset = head_bytes(blocks);
+        let mut offset = header_bytes(blocks);
         for earlier_blocks in (0..blocks).step_by(BLOCKS_PER_PAGE) {
-            let page = Page {
+            let page = ChunkTablePage {
                 first: OperationIndex(from.try_get_u64_le()?),
                 offset,
                 blocks: BLOCKS_PER_PAGE.min(blocks - earlier_blocks),
@@ -99,38 +99,38 @@ impl Head {
     }
 
     /// The page with the block of an operation of this chunk.
-    pub fn page_of(&self, index: OperationIndex) -> Result<Page, Damage> {
+    pub fn page_of(&self, index: OperationIndex) -> Result<ChunkTablePage, ChunkCorruption> {
         let page = self.pages.iter().rfind(|page| page.first <= index);
-        page.copied().ok_or(Damage::Table)
+        page.copied().ok_or(ChunkCorruption::Table)
     }
 }
 
-impl Page {
-    /// Its place in the chunk.
+impl ChunkTablePage {
+    /// Its byte range in the chunk.
     pub fn extent(&self) -> Range<usize> {
         self.offset..self.offset + PAGE_FIXED_BYTES + self.blocks * PAGE_BYTES_PER_BLOCK
     }
 
-    /// Reads the bytes at [`Page::extent`]. The blocks adjoin, both in the chunk and in the log.
-    pub fn decode(&self, mut from: &[u8]) -> Result<Vec<Block>, Damage> {
+    /// Reads the bytes at [`ChunkTablePage::extent`]. The blocks adjoin, both in the chunk and in the log.
+    pub fn decode(&self, mut from: &[u8]) -> Result<Vec<ChunkBlock>, ChunkCorruption> {
         check_part(from, self.extent(), self.crc)?;
         let mut before = OperationPosition::decode(&mut from)?;
         let mut offset = get_length(&mut from)?;
         if before.index.checked_add(1) != Some(self.first) || offset > REWRITTEN_BYTES_MAX {
-            return Err(Damage::Table);
+            return Err(ChunkCorruption::Table);
         }
         let mut blocks = Vec::with_capacity(self.blocks);
         for _ in 0..self.blocks {
-            let block = Block {
+            let block = ChunkBlock {
                 offset,
                 stored_bytes: get_length(&mut from)?,
-                expanded_bytes: get_length(&mut from)?,
+                uncompressed_bytes: get_length(&mut from)?,
                 crc: from.try_get_u32_le()?,
                 before,
                 last: OperationPosition::decode(&mut from)?,
             };
             if !block.is_within_limits() {
-                return Err(Damage::Table);
+                return Err(ChunkCorruption::Table);
             }
             before = block.last;
             offset = block.extent().end;
@@ -140,36 +140,36 @@ impl Page {
     }
 }
 
-/// Checks every byte of the chunk with which `bytes` begin, and expands nothing.
-pub fn verify(bytes: &[u8]) -> Result<(Head, Vec<Block>), Damage> {
-    let head = Head::decode(bytes)?;
+/// Checks every byte of the chunk with which `bytes` begin, and decompresses nothing.
+pub fn verify(bytes: &[u8]) -> Result<(ChunkHeader, Vec<ChunkBlock>), ChunkCorruption> {
+    let head = ChunkHeader::decode(bytes)?;
     let mut blocks = Vec::new();
     for page in &head.pages {
         blocks.extend(page.decode(part(bytes, page.extent())?)?);
     }
     let mut position = head.before;
-    let mut offset = front_bytes(blocks.len());
+    let mut offset = header_and_table_bytes(blocks.len());
     for block in &blocks {
         if block.before != position || block.offset != offset {
-            return Err(Damage::Table);
+            return Err(ChunkCorruption::Table);
         }
         block.check(part(bytes, block.extent())?)?;
         position = block.last;
         offset = block.extent().end;
     }
-    let expanded_bytes: usize = blocks.iter().map(Block::expanded_bytes).sum();
-    if position != head.last || offset != head.bytes || expanded_bytes > EXPANDED_BYTES_MAX {
-        return Err(Damage::Table);
+    let expanded_bytes: usize = blocks.iter().map(ChunkBlock::uncompressed_bytes).sum();
+    if position != head.last || offset != head.bytes || expanded_bytes > UNCOMPRESSED_BYTES_MAX {
+        return Err(ChunkCorruption::Table);
     }
     Ok((head, blocks))
 }
 
-/// Head and table for at least one block. The offsets in `blocks` count from the first block.
-pub(crate) fn encode(owner: u64, blocks: &[Block]) -> Vec<u8> {
+/// Header and table for at least one block. The offsets in `blocks` count from the first block.
+pub(crate) fn encode(owner: u64, blocks: &[ChunkBlock]) -> Vec<u8> {
     let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
         panic!("a chunk has an operation");
     };
-    let front = front_bytes(blocks.len());
+    let front = header_and_table_bytes(blocks.len());
     let mut out = Vec::new();
     out.put_u64_le(MAGIC);
     out.put_u64_le(owner);
@@ -189,27 +189,27 @@ pub(crate) fn encode(owner: u64, blocks: &[Block]) -> Vec<u8> {
     out
 }
 
-fn encode_page(blocks: &[Block], front: usize) -> Vec<u8> {
+fn encode_page(blocks: &[ChunkBlock], front: usize) -> Vec<u8> {
     let mut out = Vec::new();
     blocks[0].before.encode(&mut out);
     put_length(front + blocks[0].offset, &mut out);
     for block in blocks {
         put_length(block.stored_bytes, &mut out);
-        put_length(block.expanded_bytes, &mut out);
+        put_length(block.uncompressed_bytes, &mut out);
         out.put_u32_le(block.crc);
         block.last.encode(&mut out);
     }
     out
 }
 
-fn part(bytes: &[u8], extent: Range<usize>) -> Result<&[u8], Damage> {
-    bytes.get(extent).ok_or(Damage::CutShort)
+fn part(bytes: &[u8], extent: Range<usize>) -> Result<&[u8], ChunkCorruption> {
+    bytes.get(extent).ok_or(ChunkCorruption::Truncated)
 }
 
 fn put_length(length: usize, out: &mut Vec<u8>) {
     out.put_u32_le(u32::try_from(length).expect("the length of a chunk is bounded"));
 }
 
-fn get_length(from: &mut &[u8]) -> Result<usize, Damage> {
+fn get_length(from: &mut &[u8]) -> Result<usize, ChunkCorruption> {
     Ok(from.try_get_u32_le()? as usize)
 }

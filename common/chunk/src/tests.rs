@@ -43,7 +43,7 @@ fn orders(count: usize) -> Vec<Operation> {
 }
 
 /// A chunk with as many of the operations as fit.
-fn chunk(operations: &[Operation]) -> Result<Bytes, Damage> {
+fn chunk(operations: &[Operation]) -> Result<Bytes, ChunkCorruption> {
     let mut builder = ChunkBuilder::after(OperationPosition::default());
     for operation in operations {
         if !builder.is_full() {
@@ -58,7 +58,7 @@ fn head_page_and_block_lead_to_an_operation() {
     let written = orders(3_000);
     let bytes = chunk(&written).unwrap();
     assert_eq!(decode(&bytes).unwrap().1, written);
-    let head = Head::decode(&bytes[..HEAD_BYTES_MAX]).unwrap();
+    let head = ChunkHeader::decode(&bytes[..HEADER_BYTES_MAX]).unwrap();
     assert_ne!(head.page_of(OperationIndex(1)), head.page_of(head.last.index));
     for wanted in written.iter().step_by(37) {
         let page = head.page_of(wanted.index).unwrap();
@@ -67,7 +67,7 @@ fn head_page_and_block_lead_to_an_operation() {
             .iter()
             .find(|block| block.last.index >= wanted.index)
             .unwrap();
-        let mut operations = block.expand(bytes.slice(block.extent())).unwrap();
+        let mut operations = block.decompress(bytes.slice(block.extent())).unwrap();
         assert!(operations.any(|operation| operation.as_ref() == Ok(wanted)));
     }
 }
@@ -76,7 +76,7 @@ fn head_page_and_block_lead_to_an_operation() {
 fn every_changed_bit_and_every_missing_end_is_noticed() {
     let bytes = chunk(&orders(100)).unwrap();
     for at in 0..bytes.len() {
-        assert_eq!(decode(&bytes.slice(..at)), Err(Damage::CutShort));
+        assert_eq!(decode(&bytes.slice(..at)), Err(ChunkCorruption::Truncated));
         for bit in 0..8 {
             let mut changed = bytes.to_vec();
             changed[at] ^= 1 << bit;
@@ -101,14 +101,17 @@ fn the_largest_operations_keep_a_chunk_within_its_limits() {
 #[test]
 fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
     let bomb = zstd::bulk::compress(&vec![0; BLOCK_BYTES_MAX + 1], 1).unwrap();
-    for (expanded_bytes, expected) in [
-        (BLOCK_BYTES_MAX, Damage::Block(table::front_bytes(1))),
-        (BLOCK_BYTES_MAX + 1, Damage::Table),
+    for (uncompressed_bytes, expected) in [
+        (
+            BLOCK_BYTES_MAX,
+            ChunkCorruption::Block(table::header_and_table_bytes(1)),
+        ),
+        (BLOCK_BYTES_MAX + 1, ChunkCorruption::Table),
     ] {
-        let block = Block {
+        let block = ChunkBlock {
             offset: 0,
             stored_bytes: bomb.len(),
-            expanded_bytes,
+            uncompressed_bytes,
             crc: crc32fast::hash(&bomb),
             before: OperationPosition::default(),
             last: orders(1)[0].position(),
@@ -122,9 +125,15 @@ fn a_block_with_a_valid_crc_cannot_expand_beyond_its_limit() {
 fn operations_that_would_read_differently_make_no_chunk() {
     let mut changed = orders(9);
     changed[4].data = "other".into();
-    assert_eq!(chunk(&changed), Err(Damage::Unfaithful(OperationIndex(5))));
+    assert_eq!(
+        chunk(&changed),
+        Err(ChunkCorruption::RoundTripMismatch(OperationIndex(5)))
+    );
     changed.remove(4);
-    assert_eq!(chunk(&changed), Err(Damage::Unfaithful(OperationIndex(6))));
+    assert_eq!(
+        chunk(&changed),
+        Err(ChunkCorruption::RoundTripMismatch(OperationIndex(6)))
+    );
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl<'a> RestoredChunkWriter<'a> {
             rest = later;
             let is_unchanged =
                 self.last() == block.before && own.last().map(Operation::position) == Some(block.last);
-            if is_unchanged && block.expanded_bytes() >= COPIED_BYTES_MIN {
+            if is_unchanged && block.uncompressed_bytes() >= COPIED_BYTES_MIN {
                 self.writer.push_block(self.disk, own, *block, stored)?;
             } else {
                 self.compress(own)?;

@@ -7,7 +7,7 @@
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::encode_varint;
-use raftlog_chunk::{Block, ChunkBuilder, Damage, record::get_number};
+use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption, record::get_number};
 use raftlog_replicate_log::OperationPosition;
 
 use super::{ArchiveSegment, ArchivedOperation, unzigzag, zigzag};
@@ -22,7 +22,7 @@ const OPERATIONS_MAX: usize = SEGMENT_BYTES / OPERATION_OVERHEAD;
 /// A block with its compressed bytes.
 #[derive(Debug)]
 pub(crate) struct StoredBlock {
-    pub(crate) block: Block,
+    pub(crate) block: ChunkBlock,
     pub(crate) stored: Bytes,
 }
 
@@ -66,7 +66,7 @@ fn put_chunks(
     before: OperationPosition,
     operations: &[ArchivedOperation],
     out: &mut Vec<u8>,
-) -> Result<(), Damage> {
+) -> Result<(), ChunkCorruption> {
     let mut builder = ChunkBuilder::after(before);
     for operation in operations {
         if builder.is_full() {
@@ -86,7 +86,7 @@ pub(super) fn expand(head: &ArchiveObjectHead, body: Bytes) -> Result<ArchiveSeg
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
     for StoredBlock { block, stored } in &blocks {
-        for (operation, received) in block.expand(stored.clone())?.zip(&mut times) {
+        for (operation, received) in block.decompress(stored.clone())?.zip(&mut times) {
             let operation = operation?;
             if operation.attributes.is_some() != (head.format == ArchiveObjectFormat::Attributes) {
                 return Err(corrupt("an operation has another format than its head"));
@@ -131,7 +131,7 @@ fn split(head: &ArchiveObjectHead, mut body: Bytes) -> Result<CompressedSegmentB
     if position != head.after {
         return Err(corrupt("its chunks end with another operation than its head"));
     }
-    let expanded_bytes: u64 = blocks.iter().map(|it| it.block.expanded_bytes() as u64).sum();
+    let expanded_bytes: u64 = blocks.iter().map(|it| it.block.uncompressed_bytes() as u64).sum();
     if expanded_bytes > OBJECT_BYTES_MAX {
         return Err(corrupt("it expands to more bytes than any segment"));
     }
@@ -156,8 +156,8 @@ fn corrupt(why: &str) -> ObjectDecodeError {
     ObjectDecodeError::Corrupt(why.to_owned())
 }
 
-impl From<Damage> for ObjectDecodeError {
-    fn from(damage: Damage) -> Self {
+impl From<ChunkCorruption> for ObjectDecodeError {
+    fn from(damage: ChunkCorruption) -> Self {
         Self::Corrupt(format!("one of its chunks cannot be read, because {damage}"))
     }
 }

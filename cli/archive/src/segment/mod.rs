@@ -16,7 +16,9 @@ use bytes::Bytes;
 use prost::encoding::encode_varint;
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::running_hash;
-use raftlog_chunk::record::{Flaw, get_attributes, get_bytes, get_number, put_attributes, put_bytes};
+use raftlog_chunk::record::{
+    ChunkRecordError, get_attributes, get_bytes, get_number, put_attributes, put_bytes,
+};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
@@ -367,7 +369,7 @@ fn get_operation(
     from: &mut Bytes,
     format: ArchiveObjectFormat,
     previous: Option<&ArchivedOperation>,
-) -> Result<ArchivedOperation, Flaw> {
+) -> Result<ArchivedOperation, ChunkRecordError> {
     let (term, received) = previous.map_or((0, 0), |previous| (previous.term, previous.received));
     let term = term.wrapping_add(get_number(from)?);
     let received = received.wrapping_add(unzigzag(get_number(from)?));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBuilder, Damage};
+use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::erasure::Mask;
 use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
@@ -39,7 +39,7 @@ pub(super) enum Work {
 
 /// The result of a [`Compression`], for [`Log::compressed`](super::Log::compressed).
 #[derive(Debug)]
-pub struct Compressed(pub(super) Result<Built, Damage>);
+pub struct Compressed(pub(super) Result<Built, ChunkCorruption>);
 
 #[derive(Debug)]
 pub(super) enum Built {
@@ -82,7 +82,7 @@ impl Compression {
     }
 }
 
-fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, Damage> {
+fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, ChunkCorruption> {
     for operation in operations {
         if builder.is_full() {
             break;
@@ -93,7 +93,7 @@ fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Bui
 }
 
 impl NewChunk {
-    pub(super) fn of(builder: ChunkBuilder, owner: MemberId) -> Result<Self, Damage> {
+    pub(super) fn of(builder: ChunkBuilder, owner: MemberId) -> Result<Self, ChunkCorruption> {
         let last = builder.last();
         let range = ChunkRange {
             first: builder.before().index + 1,

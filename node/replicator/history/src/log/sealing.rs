@@ -7,7 +7,7 @@
 //! no more while that is too high. Operations that are read back from disk repay only half of their size, so a backlog shrinks under any
 //! load, and yet never stops the writers.
 
-use raftlog_chunk::{ChunkBuilder, Damage};
+use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{KeptHistory, Operation};
@@ -234,7 +234,7 @@ impl Log {
     }
 
     /// Takes the result of [`LogEffect::Compress`]. An error is fatal.
-    pub fn compressed(&mut self, Compressed(result): Compressed) -> Result<(), Damage> {
+    pub fn compressed(&mut self, Compressed(result): Compressed) -> Result<(), ChunkCorruption> {
         match result? {
             Built::Open(builder) => self.sealing = Sealing::Open(builder),
             Built::Complete(chunk) => self.sealing = Sealing::ToStore(chunk),

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_chunk::{HEAD_BYTES_MAX, Head};
+use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::{DiskError, Op, Outcome};
 use raftlog_time::UnixMicros;
@@ -67,8 +67,12 @@ impl Chunks {
     }
 
     /// Checks that the bytes begin with the head of this chunk's current file.
-    pub(in crate::log) fn current_head(&self, chunk: ChunkRange, bytes: &[u8]) -> Result<Head, Problem> {
-        let head = Head::decode(bytes)?;
+    pub(in crate::log) fn current_head(
+        &self,
+        chunk: ChunkRange,
+        bytes: &[u8],
+    ) -> Result<ChunkHeader, Problem> {
+        let head = ChunkHeader::decode(bytes)?;
         check_head(&head, self.owner, chunk)?;
         self.manifest.check(&head)?;
         Ok(head)
@@ -98,7 +102,9 @@ impl Chunks {
                 self.continue_scrub();
             }
             ChunkCheck::BeforeRecheck(chunk) => {
-                let next = data_of(result).ok().and_then(|bytes| Head::decode(&bytes).ok());
+                let next = data_of(result)
+                    .ok()
+                    .and_then(|bytes| ChunkHeader::decode(&bytes).ok());
                 let recheck = ChunkCheck::Recheck(chunk, next.map(|next| next.before));
                 self.start(Task::Check(recheck), self.scan(chunk));
             }
@@ -269,6 +275,6 @@ fn read_head(chunk: ChunkRange) -> Op {
     Op::Read {
         file: file_of(chunk),
         offset: 0,
-        length: HEAD_BYTES_MAX,
+        length: HEADER_BYTES_MAX,
     }
 }

@@ -1,6 +1,6 @@
 //! A chunk that cannot be read. It counts as sound again once its file is put back.
 
-use raftlog_chunk::{Damage, Head};
+use raftlog_chunk::{ChunkCorruption, ChunkHeader};
 use raftlog_raft::ids::MemberId;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{DiskError, DiskErrorKind, FileName};
@@ -30,7 +30,7 @@ pub(in crate::log) enum Problem {
     #[error(transparent)]
     Unreadable(DiskError),
     #[error(transparent)]
-    Invalid(#[from] Damage),
+    Invalid(#[from] ChunkCorruption),
     #[error("it belongs to another data directory")]
     OtherOwner,
     #[error("it holds other operations than its name says")]
@@ -63,7 +63,11 @@ impl From<DiskError> for Problem {
 }
 
 /// Checks that an intact head is that of the expected chunk.
-pub(in crate::log) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Result<(), Problem> {
+pub(in crate::log) fn check_head(
+    head: &ChunkHeader,
+    owner: MemberId,
+    chunk: ChunkRange,
+) -> Result<(), Problem> {
     if head.owner != owner.get() {
         return Err(Problem::OtherOwner);
     }
@@ -74,7 +78,7 @@ pub(in crate::log) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange
 }
 
 /// Checks every byte of a file, and that it is the expected chunk.
-pub(super) fn check_whole(bytes: &[u8], owner: MemberId, chunk: ChunkRange) -> Result<Head, Problem> {
+pub(super) fn check_whole(bytes: &[u8], owner: MemberId, chunk: ChunkRange) -> Result<ChunkHeader, Problem> {
     let (head, _) = raftlog_chunk::verify(bytes)?;
     check_head(&head, owner, chunk)?;
     Ok(head)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use raftlog_chunk::Head;
+use raftlog_chunk::ChunkHeader;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
@@ -38,7 +38,7 @@ pub(in crate::log) struct ChunkFingerprint {
 }
 
 impl ChunkFingerprint {
-    pub(in crate::log) fn of(head: &Head) -> Self {
+    pub(in crate::log) fn of(head: &ChunkHeader) -> Self {
         Self {
             first: head.before.index.0.saturating_add(1),
             last: head.last.index.0,
@@ -49,7 +49,7 @@ impl ChunkFingerprint {
 
     /// For a chunk that this process has built or checked.
     pub(in crate::log) fn of_intact(chunk: &[u8]) -> Self {
-        Self::of(&Head::decode(chunk).expect("the chunk is intact"))
+        Self::of(&ChunkHeader::decode(chunk).expect("the chunk is intact"))
     }
 
     fn chunk(self) -> ChunkRange {
@@ -163,7 +163,7 @@ impl ErasureManifest {
     }
 
     /// Checks that this is the head of its chunk's current file.
-    pub(super) fn check(&self, head: &Head) -> Result<(), Problem> {
+    pub(super) fn check(&self, head: &ChunkHeader) -> Result<(), Problem> {
         let found = ChunkFingerprint::of(head);
         match self.get(found.chunk()) {
             Some(current) if current != found => Err(Problem::Outdated),

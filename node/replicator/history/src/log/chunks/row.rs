@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use raftlog_chunk::{HEAD_BYTES_MAX, Head};
+use raftlog_chunk::{ChunkHeader, HEADER_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{Disk, DiskError, FileInfo, FileName, Op, OpenError, Outcome};
@@ -200,14 +200,14 @@ pub(super) fn chunks_among(files: Vec<FileInfo>) -> Vec<StoredChunk> {
 }
 
 /// The head of a chunk, if it can be read.
-pub(in crate::log) fn head_of(disk: &mut dyn Disk, chunk: ChunkRange) -> Option<Head> {
+pub(in crate::log) fn head_of(disk: &mut dyn Disk, chunk: ChunkRange) -> Option<ChunkHeader> {
     let read = Op::Read {
         file: file_of(chunk),
         offset: 0,
-        length: HEAD_BYTES_MAX,
+        length: HEADER_BYTES_MAX,
     };
     let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
         return None;
     };
-    Head::decode(&bytes).ok()
+    ChunkHeader::decode(&bytes).ok()
 }

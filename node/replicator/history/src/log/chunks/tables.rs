@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftlog_chunk::{Block, Damage, HEAD_BYTES_MAX, Head, Page};
+use raftlog_chunk::{ChunkBlock, ChunkCorruption, ChunkHeader, ChunkTablePage, HEADER_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, Operation};
 
@@ -19,9 +19,9 @@ const CACHED_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(super) enum Part {
     Head,
-    Page(Page),
+    Page(ChunkTablePage),
     /// At least one block. They adjoin.
-    Blocks(Vec<Block>),
+    Blocks(Vec<ChunkBlock>),
 }
 
 /// The result of a step.
@@ -34,7 +34,7 @@ pub(super) enum Found {
 impl Part {
     pub(super) fn extent(&self) -> Range<usize> {
         match self {
-            Self::Head => 0..HEAD_BYTES_MAX,
+            Self::Head => 0..HEADER_BYTES_MAX,
             Self::Page(page) => page.extent(),
             Self::Blocks(blocks) => blocks[0].extent().start..blocks[blocks.len() - 1].extent().end,
         }
@@ -43,8 +43,8 @@ impl Part {
 
 #[derive(Debug, Default)]
 pub(super) struct Tables {
-    heads: Cache<Head>,
-    pages: Cache<Vec<Block>>,
+    heads: Cache<ChunkHeader>,
+    pages: Cache<Vec<ChunkBlock>>,
 }
 
 impl Tables {
@@ -74,7 +74,7 @@ impl Tables {
     ) -> Result<Found, Problem> {
         match part {
             Part::Head => {
-                let head = Head::decode(&bytes)?;
+                let head = ChunkHeader::decode(&bytes)?;
                 check_head(&head, owner, chunk)?;
                 manifest.check(&head)?;
                 let page = head.page_of(read.first)?;
@@ -83,7 +83,7 @@ impl Tables {
             }
             Part::Page(page) => {
                 let blocks = page.decode(&bytes)?;
-                let next = blocks_for(read, &blocks).ok_or(Damage::Table)?;
+                let next = blocks_for(read, &blocks).ok_or(ChunkCorruption::Table)?;
                 self.pages.insert(blocks[0].before.index + 1, blocks);
                 Ok(Found::Next(next))
             }
@@ -93,12 +93,12 @@ impl Tables {
 }
 
 /// The blocks that a read needs of a page that begins at or before it; `None` if the page ends before it.
-fn blocks_for(read: Read, page: &[Block]) -> Option<Part> {
+fn blocks_for(read: Read, page: &[ChunkBlock]) -> Option<Part> {
     let mut needed = Vec::new();
     let mut bytes = 0;
     for block in page.iter().filter(|block| block.last.index >= read.first) {
         needed.push(*block);
-        bytes += block.expanded_bytes();
+        bytes += block.uncompressed_bytes();
         if bytes >= read.bytes_max || block.last.index >= read.last {
             break;
         }
@@ -106,12 +106,16 @@ fn blocks_for(read: Read, page: &[Block]) -> Option<Part> {
     (!needed.is_empty()).then_some(Part::Blocks(needed))
 }
 
-fn operations_for(read: Read, blocks: &[Block], mut stored: Bytes) -> Result<Vec<Operation>, Damage> {
+fn operations_for(
+    read: Read,
+    blocks: &[ChunkBlock],
+    mut stored: Bytes,
+) -> Result<Vec<Operation>, ChunkCorruption> {
     let mut operations = Vec::new();
     let mut weight = 0;
     for block in blocks {
         let length = block.extent().len().min(stored.len());
-        for operation in block.expand(stored.split_to(length))? {
+        for operation in block.decompress(stored.split_to(length))? {
             let operation = operation?;
             let index = operation.index;
             if index < read.first {

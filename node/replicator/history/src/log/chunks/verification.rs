@@ -1,7 +1,7 @@
 //! The walk of one scrub, which checks every byte of the chunks. It goes from the newest to the oldest, because the state vouches for the
 //! end of the newest chunk, and each chunk for the end of its predecessor.
 
-use raftlog_chunk::Head;
+use raftlog_chunk::ChunkHeader;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
@@ -60,7 +60,7 @@ impl Verification {
         owner: MemberId,
         chunk: StoredChunk,
         bytes: Result<bytes::Bytes, Problem>,
-    ) -> Result<Head, Problem> {
+    ) -> Result<ChunkHeader, Problem> {
         let expected = self.expected.take();
         self.through = chunk.range.first - 1;
         // An erasure may have made the chunk longer.

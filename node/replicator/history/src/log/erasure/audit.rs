@@ -91,7 +91,7 @@ pub(in crate::log) fn inspect(
     let mut has_erased_data = false;
     for block in blocks {
         let mut operations = block
-            .expand(bytes.slice(block.extent()))?
+            .decompress(bytes.slice(block.extent()))?
             .collect::<Result<Vec<_>, _>>()?;
         has_erased_data |= mask.apply(&mut operations);
         has_stubs |= operations.iter().any(|operation| operation.is_erased);

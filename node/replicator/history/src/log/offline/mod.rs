@@ -3,7 +3,7 @@
 mod inspection;
 mod shared;
 
-use raftlog_chunk::{Block, ChunkBuilder, Damage};
+use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::Erasure;
 use raftlog_replicate_log::{Operation, OperationPosition};
@@ -39,7 +39,7 @@ pub enum OfflineError {
     #[error(transparent)]
     Damaged(#[from] DamagedChunk),
     #[error("cannot write a chunk, because {0}: check the source of the operations")]
-    Unsealable(#[from] Damage),
+    Unsealable(#[from] ChunkCorruption),
 }
 
 impl Log {
@@ -143,7 +143,7 @@ impl DirectoryWriter {
         &mut self,
         disk: &mut dyn Disk,
         operations: &[Operation],
-        block: Block,
+        block: ChunkBlock,
         stored: &[u8],
     ) -> Result<(), OfflineError> {
         if block.before.attributes_hash == 0

@@ -1,20 +1,20 @@
-//! The ways in which bytes can fail to be a chunk.
+//! The errors of decoding a chunk.
 
 use raftlog_raft::ids::OperationIndex;
 use thiserror::Error;
 
-use crate::record::Flaw;
+use crate::record::ChunkRecordError;
 
 /// Why a chunk cannot be read. Its text is a phrase about the chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Damage {
+pub enum ChunkCorruption {
     /// The first bytes are not those of this format.
     #[error("it is no chunk, or a chunk of a newer version")]
     Format,
     /// Bytes are missing at the end.
     #[error("it is cut short")]
-    CutShort,
-    /// The head, page or block at this offset has changed.
+    Truncated,
+    /// The header, page or block at this offset has changed.
     #[error("its part at offset {0} does not match its CRC")]
     Crc(usize),
     /// The table contradicts itself, or exceeds a limit.
@@ -25,14 +25,14 @@ pub enum Damage {
     Block(usize),
     /// An operation cannot be decoded.
     #[error("operation {0} {1}")]
-    Record(OperationIndex, Flaw),
+    Record(OperationIndex, ChunkRecordError),
     /// A new chunk does not return an operation as it was given, for example because its hashes are wrong.
     #[error("it would not return operation {0} unchanged")]
-    Unfaithful(OperationIndex),
+    RoundTripMismatch(OperationIndex),
 }
 
-impl From<bytes::TryGetError> for Damage {
+impl From<bytes::TryGetError> for ChunkCorruption {
     fn from(_: bytes::TryGetError) -> Self {
-        Self::CutShort
+        Self::Truncated
     }
 }
