@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use raftlog_client::consumer::{Lease, Outcome, operation_id};
 use raftlog_delivery::{
-    BATCH_BYTES_MAX, Call, Caller, Endpoint, Failed, Fields, Headers, Kind, Operation, batch_bytes, rfc3339,
+    BATCH_BYTES_MAX, DeliveryCall, DeliveryCaller, DeliveryEndpoint, DeliveryFailure, DeliveryFailureKind,
+    DeliveryHeaders, DeliveryMetadata, OperationToDeliver, batch_bytes, rfc3339,
 };
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_trace::{TRACEPARENT, TRACESTATE, TraceContext};
@@ -48,13 +49,18 @@ pub(crate) enum FailedAttemptAction {
 
 impl FailedAttemptAction {
     /// `backoff` is the wait that the queue would get by itself. `Retry-After` can only lengthen it.
-    fn after(kind: Kind, operations: usize, blame: FailureAttribution, backoff: Duration) -> Self {
+    fn after(
+        kind: DeliveryFailureKind,
+        operations: usize,
+        blame: FailureAttribution,
+        backoff: Duration,
+    ) -> Self {
         match (blame, kind) {
             (FailureAttribution::Endpoint, _) => Self::Release,
-            (FailureAttribution::Queue, Kind::Never) if operations == 1 => Self::Park,
+            (FailureAttribution::Queue, DeliveryFailureKind::Permanent) if operations == 1 => Self::Park,
             // It is unknown which operation of the batch was rejected. The next leases have one operation each, so the right one is parked
             // then. They come at once, because waiting would not change the response.
-            (FailureAttribution::Queue, Kind::Never) => Self::Retry(Some(Duration::ZERO)),
+            (FailureAttribution::Queue, DeliveryFailureKind::Permanent) => Self::Retry(Some(Duration::ZERO)),
             (FailureAttribution::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
             (FailureAttribution::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
         }
@@ -70,7 +76,7 @@ impl FailedAttemptAction {
     }
 }
 
-impl<E: Endpoint> PushLeaseHandler<E> {
+impl<E: DeliveryEndpoint> PushLeaseHandler<E> {
     pub(crate) fn new(
         template: E,
         settings: PushWorkerConfig,
@@ -134,8 +140,8 @@ impl<E: Endpoint> PushLeaseHandler<E> {
     }
 
     /// Whether the stop of this process may have caused the failure: an init system stops the command or a local endpoint with it.
-    async fn is_due_to_stop(&self, failed: &Failed) -> bool {
-        if failed.kind == Kind::Never || !failed.kind.retry_after().is_zero() {
+    async fn is_due_to_stop(&self, failed: &DeliveryFailure) -> bool {
+        if failed.kind == DeliveryFailureKind::Permanent || !failed.kind.retry_after().is_zero() {
             return false;
         }
         if failed.is_interrupted() {
@@ -147,14 +153,20 @@ impl<E: Endpoint> PushLeaseHandler<E> {
     }
 
     /// Ends a lease after the failure of a request with this many operations.
-    fn fail(&self, turn: PushRequestPermit, failed: &Failed, operations: usize, attempt: u32) -> Outcome {
+    fn fail(
+        &self,
+        turn: PushRequestPermit,
+        failed: &DeliveryFailure,
+        operations: usize,
+        attempt: u32,
+    ) -> Outcome {
         let sign = if failed.is_about_endpoint() {
             OutageEvidence::Clear
         } else {
             OutageEvidence::Ambiguous
         };
         let next = self.gate.with_breaker(|probing, now| {
-            let blame = if failed.kind == Kind::Never {
+            let blame = if failed.kind == DeliveryFailureKind::Permanent {
                 probing.rejected(now, turn);
                 FailureAttribution::Queue
             } else {
@@ -166,15 +178,15 @@ impl<E: Endpoint> PushLeaseHandler<E> {
         next.outcome(&failed.why)
     }
 
-    async fn attempt(&self, operations: &[LoggedOperation]) -> Result<(), Failed> {
+    async fn attempt(&self, operations: &[LoggedOperation]) -> Result<(), DeliveryFailure> {
         let contexts: Vec<_> = operations.iter().map(stored_context).collect();
         let operations: Vec<_> = operations
             .iter()
             .zip(&contexts)
             .map(|(operation, context)| to_delivery(operation, context.as_ref()))
             .collect();
-        let call = Call {
-            caller: Caller::Consumer(&self.settings.declaration.name),
+        let call = DeliveryCall {
+            caller: DeliveryCaller::Consumer(&self.settings.declaration.name),
             operations: &operations,
             is_batch: self.settings.batch.is_some(),
             leader_term: None,
@@ -185,7 +197,7 @@ impl<E: Endpoint> PushLeaseHandler<E> {
             endpoints
                 .idle
                 .pop()
-                .unwrap_or_else(|| endpoints.template.another())
+                .unwrap_or_else(|| endpoints.template.new_instance())
         };
         let began = Instant::now();
         let response = endpoint.attempt(&call).await;
@@ -225,20 +237,23 @@ fn stored_context(operation: &LoggedOperation) -> Option<TraceContext> {
     TraceContext::parse(parent, state)
 }
 
-fn to_delivery<'a>(operation: &'a LoggedOperation, trace: Option<&'a TraceContext>) -> Operation<'a> {
+fn to_delivery<'a>(
+    operation: &'a LoggedOperation,
+    trace: Option<&'a TraceContext>,
+) -> OperationToDeliver<'a> {
     let headers = operation.headers.iter();
     // Operations from before feature level 3 have no time, and no other fields.
-    let fields = (operation.time_micros > 0).then(|| Fields {
+    let fields = (operation.time_micros > 0).then(|| DeliveryMetadata {
         subject: &operation.subject,
         time: rfc3339(operation.time_micros),
         submitter: &operation.submitter,
-        headers: Headers(
+        headers: DeliveryHeaders(
             headers
                 .map(|(name, value)| (name.as_str(), value.as_str()))
                 .collect(),
         ),
     });
-    Operation {
+    OperationToDeliver {
         key: operation_id(operation),
         index: operation.index,
         term: operation.term,
@@ -262,49 +277,49 @@ mod tests {
         let shorter = Duration::from_secs(1);
         for (kind, operations, blame, expected) in [
             (
-                Kind::Never,
+                DeliveryFailureKind::Permanent,
                 1,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Park,
             ),
             (
-                Kind::Never,
+                DeliveryFailureKind::Permanent,
                 2,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(zero)),
             ),
             (
-                Kind::Unanswered,
+                DeliveryFailureKind::NoResponse,
                 1,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(None),
             ),
             (
-                Kind::Later(zero),
+                DeliveryFailureKind::Transient(zero),
                 2,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(None),
             ),
             (
-                Kind::Later(seconds),
+                DeliveryFailureKind::Transient(seconds),
                 1,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(seconds)),
             ),
             (
-                Kind::Later(Duration::MAX),
+                DeliveryFailureKind::Transient(Duration::MAX),
                 1,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(RETRY_AFTER_MAX)),
             ),
             (
-                Kind::Later(shorter),
+                DeliveryFailureKind::Transient(shorter),
                 1,
                 FailureAttribution::Queue,
                 FailedAttemptAction::Retry(Some(backoff)),
             ),
             (
-                Kind::Later(seconds),
+                DeliveryFailureKind::Transient(seconds),
                 1,
                 FailureAttribution::Endpoint,
                 FailedAttemptAction::Release,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use raftlog_client::consumer::{Consumer, DeclareConsumerRequest, Worker};
 use raftlog_client::{Client, Error};
-use raftlog_delivery::Endpoint;
+use raftlog_delivery::DeliveryEndpoint;
 use raftlog_health::DeliverReason;
 use tokio::time::sleep;
 
@@ -43,7 +43,7 @@ pub struct PushWorkerConfig {
 /// Delivers until `stop` is ready, or the cluster rejects the worker. It outlasts outages, also at the start.
 pub async fn run(
     client: &Client,
-    endpoint: impl Endpoint,
+    endpoint: impl DeliveryEndpoint,
     settings: &PushWorkerConfig,
     monitor: &Arc<PushWorkerMonitor>,
     stop: impl Future,

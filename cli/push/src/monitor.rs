@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use prometheus_client::registry::Registry;
 use raftlog_client::Error;
 use raftlog_client::consumer::Consumer;
-use raftlog_delivery::{Failed, rfc3339};
+use raftlog_delivery::{DeliveryFailure, rfc3339};
 use raftlog_health::{
     ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus, EndpointState, ObservedConsumer,
 };
@@ -155,7 +155,7 @@ impl PushWorkerMonitor {
     }
 
     /// `index` is the first operation of the attempt.
-    pub(crate) fn attempt_failed(&self, index: u64, failed: &Failed, next: FailedAttemptAction) {
+    pub(crate) fn attempt_failed(&self, index: u64, failed: &DeliveryFailure, next: FailedAttemptAction) {
         self.metrics.failures.inc();
         let mut state = self.state();
         let why = &failed.why;
@@ -235,7 +235,7 @@ mod tests {
         let monitor = monitor();
         monitor.attempt_failed(
             7,
-            &Failed::never("422").quoting("ann is unknown"),
+            &DeliveryFailure::permanent("422").quoting("ann is unknown"),
             FailedAttemptAction::Park,
         );
         let mut json = monitor.status();

@@ -7,7 +7,7 @@ use clap::{
     builder::StyledStr,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftlog_delivery::HttpFlags;
+use raftlog_delivery::HttpDeliveryFlags;
 use raftlog_process::exit;
 use raftlog_tls::secrets::shown_value;
 
@@ -139,7 +139,7 @@ fn message(error: &clap::Error) -> String {
     let is_drastic =
         text(error, ContextKind::SuggestedArg).is_some_and(|flag| DANGEROUS_FLAGS.contains(&&*flag));
     // `without_secrets` looks for secret flags only among the top-level flags, so the HTTP flags are added there.
-    let text = exit::without_secrets(&HttpFlags::augment_args(RaftctlArgs::command()), error);
+    let text = exit::without_secrets(&HttpDeliveryFlags::augment_args(RaftctlArgs::command()), error);
     let lines: Vec<String> = text
         .lines()
         .map(str::trim)

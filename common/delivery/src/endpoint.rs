@@ -3,20 +3,20 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::answer::AttemptOutcomes;
-use crate::operation::Operation;
+use crate::operation::OperationToDeliver;
+use crate::outcome::AttemptOutcomes;
 
 /// Characters that log lines and statuses take from the output of an endpoint or command.
 const LINE_CHARS_MAX: usize = 500;
 
-/// A URL or a command that executes operations. A value makes one attempt at a time.
-pub trait Endpoint: fmt::Display + Send + 'static {
-    /// Another value for the same URL or command, for attempts at the same time.
+/// A URL or a command that executes operations. Each instance makes one attempt at a time.
+pub trait DeliveryEndpoint: fmt::Display + Send + 'static {
+    /// Creates another instance for the same URL or command, for concurrent attempts.
     #[must_use]
-    fn another(&self) -> Self;
+    fn new_instance(&self) -> Self;
 
     /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
-    fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = AttemptOutcomes> + Send;
+    fn attempt(&mut self, call: &DeliveryCall<'_>) -> impl Future<Output = AttemptOutcomes> + Send;
 
     /// Ends an attempt that was dropped, and everything else that still runs.
     fn end(&mut self) -> impl Future<Output = ()> + Send;
@@ -24,7 +24,7 @@ pub trait Endpoint: fmt::Display + Send + 'static {
 
 /// The executor or worker that makes a call.
 #[derive(Debug, Clone, Copy)]
-pub enum Caller<'a> {
+pub enum DeliveryCaller<'a> {
     /// The executor of a replicator.
     Executor {
         /// The node of the replicator.
@@ -38,15 +38,15 @@ pub enum Caller<'a> {
 
 /// Operations to be executed.
 #[derive(Debug)]
-pub struct Call<'a> {
-    /// It decides the source of events, and the variables of commands.
-    pub caller: Caller<'a>,
+pub struct DeliveryCall<'a> {
+    /// Determines the `source` of CloudEvents, and the environment variables of commands.
+    pub caller: DeliveryCaller<'a>,
     /// The operations to deliver, in log order. There is at least one, and there are several only if `is_batch`.
-    pub operations: &'a [Operation<'a>],
+    pub operations: &'a [OperationToDeliver<'a>],
     /// Whether `--batch` is given.
     pub is_batch: bool,
     /// The term in which the node leads, with `--execute-on leader`: an endpoint that has seen a higher term
-    /// may refuse the call.
+    /// may reject the call.
     pub leader_term: Option<u64>,
     /// Timeout of an attempt.
     pub timeout: Duration,

@@ -11,14 +11,14 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The value of `--retry-backoff`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Backoff {
+pub struct RetryBackoffRange {
     /// The wait after the first failure.
     pub first: Duration,
     /// The wait doubles up to this.
     pub longest: Duration,
 }
 
-impl FromStr for Backoff {
+impl FromStr for RetryBackoffRange {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {

@@ -1,26 +1,30 @@
-//! Delivers operations to a URL or a command, and interprets the answers.
+//! Delivers operations to a URL or a command, and interprets the responses.
 //!
-//! An [`Endpoint`] makes one attempt at a [`Call`], and returns its [`AttemptOutcomes`]. The caller decides what is delivered when, and
+//! An [`DeliveryEndpoint`] makes one attempt at a [`DeliveryCall`], and returns its [`AttemptOutcomes`]. The caller decides what is delivered when, and
 //! what follows a failure. This crate knows no log and no cluster, so any process can use it.
 //!
 //! | endpoint | delivers |
 //! | --- | --- |
-//! | [`Http`] | by a POST of CloudEvents, which may be signed |
-//! | [`PerOperation`] | to a new command for each operation |
-//! | [`ByLines`] | to one process, as lines of JSON |
+//! | [`WebhookEndpoint`] | by a POST of CloudEvents, which may be signed |
+//! | [`ExecPerOperationEndpoint`] | to a new command for each operation |
+//! | [`ExecLinesEndpoint`] | to one process, as lines of JSON |
 //!
-//! A binary that runs commands has to start the [`guard`] when its first argument is [`guard::WORD`].
+//! A binary that runs commands has to start the [`guard`] when its first argument is [`guard::SUBCOMMAND`].
 
-mod answer;
 mod endpoint;
 mod exec;
 mod flags;
 mod http;
 mod operation;
+mod outcome;
 
-pub use answer::{AttemptOutcomes, Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
-pub use endpoint::{Call, Caller, Endpoint};
-pub use exec::{ByLines, CommandLine, PerOperation, guard};
-pub use flags::{ATTEMPT_TIMEOUT, Backoff, attempt_timeout};
-pub use http::{Http, HttpFlags, SecretUrl};
-pub use operation::{BATCH_BYTES_MAX, Fields, Headers, Operation, batch_bytes, rfc3339};
+pub use endpoint::{DeliveryCall, DeliveryCaller, DeliveryEndpoint};
+pub use exec::{CommandLine, ExecLinesEndpoint, ExecPerOperationEndpoint, guard};
+pub use flags::{ATTEMPT_TIMEOUT, RetryBackoffRange, attempt_timeout};
+pub use http::{HttpDeliveryFlags, SecretUrl, WebhookEndpoint};
+pub use operation::{
+    BATCH_BYTES_MAX, DeliveryHeaders, DeliveryMetadata, OperationToDeliver, batch_bytes, rfc3339,
+};
+pub use outcome::{
+    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess, RETRY_AFTER_MAX,
+};

@@ -14,7 +14,7 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// An operation to deliver.
 #[derive(Debug)]
-pub struct Operation<'a> {
+pub struct OperationToDeliver<'a> {
     /// The idempotency key: the same in every attempt and from every process, and unique to the operation.
     pub key: String,
     /// Its index in the log.
@@ -24,19 +24,19 @@ pub struct Operation<'a> {
     /// The data that the client submitted.
     pub data: Bytes,
     /// Absent for an operation from before feature level 3.
-    pub fields: Option<Fields<'a>>,
+    pub fields: Option<DeliveryMetadata<'a>>,
     /// The context in which the receiver continues: that of an executor's attempt, or for a consumer that in the operation's headers.
     pub trace: Option<&'a TraceContext>,
 }
 
-impl<'a> Operation<'a> {
+impl<'a> OperationToDeliver<'a> {
     /// Its fields, which are empty for an operation from before feature level 3.
-    pub(crate) fn fields_or_empty(&self) -> &Fields<'a> {
-        static EMPTY: Fields<'static> = Fields {
+    pub(crate) fn fields_or_empty(&self) -> &DeliveryMetadata<'a> {
+        static EMPTY: DeliveryMetadata<'static> = DeliveryMetadata {
             subject: "",
             time: None,
             submitter: "",
-            headers: Headers(Vec::new()),
+            headers: DeliveryHeaders(Vec::new()),
         };
         self.fields.as_ref().unwrap_or(&EMPTY)
     }
@@ -44,7 +44,7 @@ impl<'a> Operation<'a> {
 
 /// The fields of an operation besides its data.
 #[derive(Debug, Serialize)]
-pub struct Fields<'a> {
+pub struct DeliveryMetadata<'a> {
     /// Empty if it has none.
     pub subject: &'a str,
     /// The time of the operation, as [`rfc3339`] formats it.
@@ -52,7 +52,7 @@ pub struct Fields<'a> {
     /// The identity of its client.
     pub submitter: &'a str,
     /// Its own headers.
-    pub headers: Headers<'a>,
+    pub headers: DeliveryHeaders<'a>,
 }
 
 /// A time in microseconds since 1970, as text; `None` beyond the year 9999.
@@ -64,9 +64,9 @@ pub fn rfc3339(micros: u64) -> Option<String> {
 
 /// Names and values, which are an object in JSON.
 #[derive(Debug)]
-pub struct Headers<'a>(pub Vec<(&'a str, &'a str)>);
+pub struct DeliveryHeaders<'a>(pub Vec<(&'a str, &'a str)>);
 
-impl<'a> Headers<'a> {
+impl<'a> DeliveryHeaders<'a> {
     pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
         self.0
             .iter()
@@ -79,7 +79,7 @@ impl<'a> Headers<'a> {
     }
 }
 
-impl Serialize for Headers<'_> {
+impl Serialize for DeliveryHeaders<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().copied())
     }
@@ -87,9 +87,9 @@ impl Serialize for Headers<'_> {
 
 /// Bytes that are a string of base64 in JSON.
 #[derive(Debug)]
-pub(crate) struct Base64<'a>(pub(crate) &'a [u8]);
+pub(crate) struct Base64Bytes<'a>(pub(crate) &'a [u8]);
 
-impl Serialize for Base64<'_> {
+impl Serialize for Base64Bytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&Base64Display::new(self.0, &STANDARD))
     }
@@ -113,31 +113,31 @@ pub(crate) const fn base64_chars(bytes: usize) -> usize {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::{Call, Caller};
+    use crate::{DeliveryCall, DeliveryCaller};
 
     pub(crate) fn operation<'a>(
         index: u64,
         subject: &'a str,
         headers: &[(&'a str, &'a str)],
-    ) -> Operation<'a> {
-        Operation {
+    ) -> OperationToDeliver<'a> {
+        OperationToDeliver {
             key: format!("00000000000000c1/{index}"),
             index,
             term: 2,
             data: Bytes::from_static(b"\xffhi"),
-            fields: Some(Fields {
+            fields: Some(DeliveryMetadata {
                 subject,
                 time: rfc3339(1_800_000_000_000_001),
                 submitter: "cn:Ann \"A\"",
-                headers: Headers(headers.to_vec()),
+                headers: DeliveryHeaders(headers.to_vec()),
             }),
             trace: None,
         }
     }
 
-    pub(crate) fn call<'a>(operations: &'a [Operation<'a>]) -> Call<'a> {
-        Call {
-            caller: Caller::Executor {
+    pub(crate) fn call<'a>(operations: &'a [OperationToDeliver<'a>]) -> DeliveryCall<'a> {
+        DeliveryCall {
+            caller: DeliveryCaller::Executor {
                 node: 1,
                 cluster: "00000000000000c1",
             },
@@ -151,7 +151,7 @@ pub(crate) mod tests {
     #[test]
     fn a_time_beyond_the_year_9999_is_absent() {
         let mut operation = operation(1, "a", &[("b", "c")]);
-        let json = |operation: &Operation<'_>| serde_json::to_string(&operation.fields).unwrap();
+        let json = |operation: &OperationToDeliver<'_>| serde_json::to_string(&operation.fields).unwrap();
         assert_eq!(
             json(&operation),
             r#"{"subject":"a","time":"2027-01-15T08:00:00.000001Z","submitter":"cn:Ann \"A\"","headers":{"b":"c"}}"#

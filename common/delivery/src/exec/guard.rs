@@ -24,7 +24,7 @@ use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process
 use rustix::process::{PidfdFlags, pidfd_open, set_child_subreaper};
 
 /// The first argument that starts the guard.
-pub const WORD: &str = "exec-guard";
+pub const SUBCOMMAND: &str = "exec-guard";
 /// This word stands in place of a number of bytes if all of stdin is for the command.
 pub(super) const ALL: &str = "all";
 
@@ -43,7 +43,7 @@ const REAP_EVERY: Timespec = Timespec {
     tv_nsec: 0,
 };
 /// How often the guard looks for the end of the command where the kernel has no pidfds.
-const LOOK_EVERY: Timespec = Timespec {
+const POLL_EVERY: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 10_000_000,
 };
@@ -82,7 +82,7 @@ pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         }
     };
     if let Some(stdin) = command.stdin.take() {
-        thread::spawn(move || pass_on(operation, stdin));
+        thread::spawn(move || forward_stdin(operation, stdin));
     }
     let ended = watch(&command);
     kill_all();
@@ -98,7 +98,7 @@ fn set_child_subreaper(_: Option<Pid>) -> Result<(), &'static str> {
 }
 
 fn failed(why: &str) -> ExitCode {
-    print_error(&format!("{WORD}: {why}"));
+    print_error(&format!("{SUBCOMMAND}: {why}"));
     ExitCode::from(FAILED)
 }
 
@@ -115,7 +115,7 @@ fn read_exactly(bytes: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Writes the command's input. The command need not read it.
-fn pass_on(operation: Option<Vec<u8>>, mut stdin: ChildStdin) {
+fn forward_stdin(operation: Option<Vec<u8>>, mut stdin: ChildStdin) {
     if let Some(operation) = operation {
         let _ = stdin.write_all(&operation);
         return;
@@ -135,7 +135,7 @@ fn watch(command: &Child) -> Option<WaitStatus> {
     let pidfd: Option<OwnedFd> = pidfd_open(command, PidfdFlags::empty()).ok();
     #[cfg(not(target_os = "linux"))]
     let pidfd: Option<OwnedFd> = None;
-    let tick = if pidfd.is_some() { REAP_EVERY } else { LOOK_EVERY };
+    let tick = if pidfd.is_some() { REAP_EVERY } else { POLL_EVERY };
     let stdin = io::stdin();
     loop {
         // `poll` reports the end of stdin even while there is unread data.
@@ -177,7 +177,7 @@ fn kill_all() {
         }
     }
     print_error(&format!(
-        "{WORD}: a child process cannot be killed within {KILL_MAX:?}, and is still running"
+        "{SUBCOMMAND}: a child process cannot be killed within {KILL_MAX:?}, and is still running"
     ));
 }
 

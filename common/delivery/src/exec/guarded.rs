@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
-use super::answer::End;
+use super::response::CommandExit;
 use super::{CommandLine, guard};
 
 /// This binary, even where its file was replaced.
@@ -26,7 +26,7 @@ const REAP_TIMES: u32 = 100;
 /// A command, which is killed with all processes that it has started when this is dropped, or when the
 /// replicator or the command itself ends.
 #[derive(Debug)]
-pub(super) struct Guarded {
+pub(super) struct GuardedChildProcess {
     guard: Child,
     /// The process group of the guard and the command.
     group: Option<Pid>,
@@ -35,23 +35,23 @@ pub(super) struct Guarded {
 }
 
 /// The command's output.
-pub(super) struct Output {
+pub(super) struct ChildOutputPipes {
     pub(super) stdout: ChildStdout,
     pub(super) stderr: ChildStderr,
 }
 
-impl Guarded {
+impl GuardedChildProcess {
     /// Starts a command. Its input ends after `bytes` bytes; without `bytes` it stays open.
     pub(super) fn start(
         command: &CommandLine,
         bytes: Option<usize>,
         environment: Vec<(&'static str, String)>,
-    ) -> io::Result<(Self, Output)> {
+    ) -> io::Result<(Self, ChildOutputPipes)> {
         let input = bytes.map_or_else(|| guard::ALL.to_owned(), |bytes| bytes.to_string());
         let mut guard = Command::new(OWN_PROGRAM);
         guard
             .arg0(PROGRAM_NAME)
-            .args([guard::WORD, &input])
+            .args([guard::SUBCOMMAND, &input])
             .args(command.words())
             .envs(environment)
             .stdin(Stdio::piped())
@@ -68,12 +68,12 @@ impl Guarded {
             return Err(io::Error::other("it has no pipes"));
         };
         let guarded = Self { guard, group, stdin };
-        Ok((guarded, Output { stdout, stderr }))
+        Ok((guarded, ChildOutputPipes { stdout, stderr }))
     }
 
     /// The command's input, and a handle to wait for its end meanwhile.
-    pub(super) fn parts(&mut self) -> (&mut ChildStdin, Ending<'_>) {
-        let ending = Ending {
+    pub(super) fn parts(&mut self) -> (&mut ChildStdin, ChildExitWaiter<'_>) {
+        let ending = ChildExitWaiter {
             guard: &mut self.guard,
             group: self.group,
         };
@@ -86,14 +86,14 @@ impl Guarded {
     }
 
     /// Kills the command, and waits until all its processes have ended.
-    pub(super) async fn end(self) -> Option<End> {
+    pub(super) async fn end(self) -> Option<CommandExit> {
         let Self {
             mut guard,
             group,
             stdin,
         } = self;
         drop(stdin);
-        let mut ending = Ending {
+        let mut ending = ChildExitWaiter {
             guard: &mut guard,
             group,
         };
@@ -109,14 +109,14 @@ impl Guarded {
 }
 
 /// Waits for the end of a command.
-pub(super) struct Ending<'a> {
+pub(super) struct ChildExitWaiter<'a> {
     guard: &'a mut Child,
     group: Option<Pid>,
 }
 
-impl Ending<'_> {
+impl ChildExitWaiter<'_> {
     /// Returns how the command ended, once all its processes have ended.
-    pub(super) async fn wait(&mut self) -> io::Result<End> {
+    pub(super) async fn wait(&mut self) -> io::Result<CommandExit> {
         let status = self.guard.wait().await?;
         if let (Some(_), Some(group)) = (status.signal(), self.group) {
             end_orphans(group).await;
@@ -139,9 +139,9 @@ async fn end_orphans(group: Pid) {
     }
 }
 
-fn end(status: ExitStatus) -> End {
+fn end(status: ExitStatus) -> CommandExit {
     match (status.code(), status.signal()) {
-        (Some(code), _) => End::Exit(code),
-        (None, signal) => End::Signal(signal.unwrap_or_default()),
+        (Some(code), _) => CommandExit::Exit(code),
+        (None, signal) => CommandExit::Signal(signal.unwrap_or_default()),
     }
 }

@@ -1,12 +1,12 @@
 //! Delivers operations to commands on this host.
 
-mod answer;
 pub mod guard;
 mod guarded;
 mod lines;
-mod long_answer;
+mod long_response;
 mod operation;
 mod output;
+mod response;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -14,10 +14,10 @@ use std::str::FromStr;
 
 use anyhow::anyhow;
 
-use crate::endpoint::{Call, Caller};
+use crate::endpoint::{DeliveryCall, DeliveryCaller};
 
-pub use lines::ByLines;
-pub use operation::PerOperation;
+pub use lines::ExecLinesEndpoint;
+pub use operation::ExecPerOperationEndpoint;
 
 /// An executable and its arguments, run without a shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,12 +67,12 @@ impl fmt::Display for CommandLine {
 }
 
 /// The variables that all commands and processes get in addition to the caller's own environment.
-fn environment(call: &Call<'_>) -> Vec<(&'static str, String)> {
+fn environment(call: &DeliveryCall<'_>) -> Vec<(&'static str, String)> {
     match call.caller {
-        Caller::Executor { node, cluster } => vec![
+        DeliveryCaller::Executor { node, cluster } => vec![
             ("RAFTLOG_CLUSTER_ID", cluster.to_owned()),
             ("RAFTLOG_NODE", node.to_string()),
         ],
-        Caller::Consumer(name) => vec![("RAFTLOG_CONSUMER", name.to_owned())],
+        DeliveryCaller::Consumer(name) => vec![("RAFTLOG_CONSUMER", name.to_owned())],
     }
 }

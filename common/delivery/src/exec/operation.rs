@@ -7,23 +7,23 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::answer::End;
 use super::guard::{NOT_FOUND, NOT_RUNNABLE};
-use super::guarded::{Guarded, Output};
-use super::{CommandLine, answer, environment, output};
-use crate::answer::{AttemptOutcomes, Failed, Outcome};
-use crate::endpoint::{Call, Endpoint};
-use crate::operation::Operation;
+use super::guarded::{ChildOutputPipes, GuardedChildProcess};
+use super::response::CommandExit;
+use super::{CommandLine, environment, output, response};
+use crate::endpoint::{DeliveryCall, DeliveryEndpoint};
+use crate::operation::OperationToDeliver;
+use crate::outcome::{AttemptOutcomes, DeliveryFailure, DeliveryOutcome};
 
 /// An endpoint that starts a command for each operation. One command runs at a time.
-pub struct PerOperation {
+pub struct ExecPerOperationEndpoint {
     command: CommandLine,
-    running: Option<Guarded>,
+    running: Option<GuardedChildProcess>,
     /// Kills a command. The task completes even if the attempt that waits for it is dropped.
-    ending: Option<JoinHandle<Option<End>>>,
+    ending: Option<JoinHandle<Option<CommandExit>>>,
 }
 
-impl PerOperation {
+impl ExecPerOperationEndpoint {
     /// Starts nothing before the first attempt.
     pub fn new(command: CommandLine) -> Self {
         Self {
@@ -33,7 +33,7 @@ impl PerOperation {
         }
     }
 
-    async fn run(&mut self, call: &Call<'_>, operation: &Operation<'_>) -> Outcome {
+    async fn run(&mut self, call: &DeliveryCall<'_>, operation: &OperationToDeliver<'_>) -> DeliveryOutcome {
         let fields = operation.fields_or_empty();
         let mut environment = environment(call);
         environment.extend([
@@ -56,16 +56,16 @@ impl PerOperation {
                 environment.push(("TRACESTATE", trace.tracestate().unwrap_or_default().to_owned()));
             }
         }
-        let started = Guarded::start(&self.command, Some(operation.data.len()), environment);
-        let (running, Output { stdout, stderr }) =
-            started.map_err(|error| Failed::unanswered(format!("it cannot be started: {error}")))?;
+        let started = GuardedChildProcess::start(&self.command, Some(operation.data.len()), environment);
+        let (running, ChildOutputPipes { stdout, stderr }) = started
+            .map_err(|error| DeliveryFailure::no_response(format!("it cannot be started: {error}")))?;
         let running = self.running.insert(running);
         let (stdin, mut ending) = running.parts();
         let mut error_line = String::new();
         let running = async {
             // A failed write is no failure: a command need not read its input.
             let writing = stdin.write_all(&operation.data);
-            let stdout = output::beginning(stdout, RESULT_BYTES_MAX);
+            let stdout = output::read_prefix(stdout, RESULT_BYTES_MAX);
             let stderr = output::each_line(stderr, |line| error_line = line);
             tokio::join!(ending.wait(), stdout, stderr, writing)
         };
@@ -73,36 +73,39 @@ impl PerOperation {
         let Ok((end, stdout, ..)) = ran else {
             self.end().await;
             let limit = call.timeout;
-            let failed = Failed::later(format!("it is killed, as it has not ended within {limit:?}"));
+            let failed =
+                DeliveryFailure::transient(format!("it is killed, as it has not ended within {limit:?}"));
             return Err(failed.about_endpoint().quoting(&error_line));
         };
         self.running = None;
-        let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
-        let outcome = answer::of_command(end, stdout, &error_line, call.leader_term);
+        let end = end.map_err(|error| {
+            DeliveryFailure::transient(format!("its exit status cannot be read: {error}"))
+        })?;
+        let outcome = response::of_command(end, stdout, &error_line, call.leader_term);
         outcome.map_err(|failed| match end {
             // The guard and shells use these codes for a command that cannot be started.
-            End::Exit(code) if code == i32::from(NOT_RUNNABLE) || code == i32::from(NOT_FOUND) => {
+            CommandExit::Exit(code) if code == i32::from(NOT_RUNNABLE) || code == i32::from(NOT_FOUND) => {
                 let summary = format!("{end}: cannot run {}, or a command in it", self.command);
                 failed.about_endpoint().summarized(summary)
             }
             _ if end.is_by_stopping_signal() => failed.interrupted(),
-            End::Exit(_) | End::Signal(_) => failed,
+            CommandExit::Exit(_) | CommandExit::Signal(_) => failed,
         })
     }
 }
 
-impl fmt::Display for PerOperation {
+impl fmt::Display for ExecPerOperationEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the command {}", self.command)
     }
 }
 
-impl Endpoint for PerOperation {
-    fn another(&self) -> Self {
+impl DeliveryEndpoint for ExecPerOperationEndpoint {
+    fn new_instance(&self) -> Self {
         Self::new(self.command.clone())
     }
 
-    async fn attempt(&mut self, call: &Call<'_>) -> AttemptOutcomes {
+    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> AttemptOutcomes {
         let [operation] = call.operations else {
             unreachable!("--batch is refused with a command per operation");
         };

@@ -10,7 +10,7 @@ const LINE_BYTES_MAX: usize = 2 << 10;
 
 /// The first `bytes_max` bytes of the output. The rest is read and dropped, so that the writer is not
 /// blocked.
-pub(super) async fn beginning(mut from: impl AsyncRead + Unpin, bytes_max: usize) -> Bytes {
+pub(super) async fn read_prefix(mut from: impl AsyncRead + Unpin, bytes_max: usize) -> Bytes {
     let mut kept = Vec::new();
     let mut chunk = vec![0; 8 << 10];
     // An error counts as the end of the output.
@@ -69,7 +69,7 @@ mod tests {
     async fn only_the_beginning_of_long_output_is_kept() {
         for (bytes, kept) in [(0, 0), (9, 9), (10, 10), (11, 10), (100_000, 10)] {
             let all = vec![b'x'; bytes];
-            assert_eq!(beginning(&all[..], 10).await.len(), kept);
+            assert_eq!(read_prefix(&all[..], 10).await.len(), kept);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finds the CloudEvent in an operation that `POST /v1/cloudevents` has appended, so that a consumer can pass it on.
 
-use crate::endpoint::Caller;
-use crate::operation::{Headers, Operation};
+use crate::endpoint::DeliveryCaller;
+use crate::operation::{DeliveryHeaders, OperationToDeliver};
 
 /// Every event has these attributes, so an operation with these headers is an event.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
@@ -24,35 +24,35 @@ const NO_DATA: &str = "null";
 const LITERAL_NULL: &str = "literal-null";
 
 /// The ways in which the delivery of an event differs from that of another operation.
-pub(super) struct AppendedEvent<'a> {
+pub(super) struct AppendedCloudEvent<'a> {
     /// Its `dataschema` and its extensions.
-    pub(super) attributes: Headers<'a>,
-    /// It has no data, and those of the operation only stand in for them.
+    pub(super) attributes: DeliveryHeaders<'a>,
+    /// The event has no data, and the operation's data are only a placeholder.
     pub(super) is_empty: bool,
 }
 
-impl<'a> AppendedEvent<'a> {
+impl<'a> AppendedCloudEvent<'a> {
     /// Nothing differs for an operation that is no event, or for an executor, whose receivers get operations as they are stored.
-    pub(super) fn of(caller: Caller<'_>, operation: &Operation<'a>) -> Self {
+    pub(super) fn of(caller: DeliveryCaller<'_>, operation: &OperationToDeliver<'a>) -> Self {
         let headers = &operation.fields_or_empty().headers;
         let is_event = REQUIRED.iter().all(|name| headers.get(name).is_some());
-        if !is_event || matches!(caller, Caller::Executor { .. }) {
+        if !is_event || matches!(caller, DeliveryCaller::Executor { .. }) {
             return Self {
-                attributes: Headers(Vec::new()),
+                attributes: DeliveryHeaders(Vec::new()),
                 is_empty: false,
             };
         }
-        let attributes = headers.0.iter().filter(|(name, value)| is_passed_on(name, value));
+        let attributes = headers.0.iter().filter(|(name, value)| is_forwarded(name, value));
         Self {
-            attributes: Headers(attributes.copied().collect()),
+            attributes: DeliveryHeaders(attributes.copied().collect()),
             is_empty: operation.data == NO_DATA && headers.get(LITERAL_NULL).is_none(),
         }
     }
 }
 
-fn is_passed_on(name: &str, value: &str) -> bool {
+fn is_forwarded(name: &str, value: &str) -> bool {
     if name == "dataschema" {
-        // Libraries refuse the whole event if this attribute is empty.
+        // Libraries reject the whole event if this attribute is empty.
         return !value.is_empty();
     }
     let is_taken = REQUIRED.contains(&name) || RESERVED.contains(&name) || name.starts_with(OWN_PREFIX);

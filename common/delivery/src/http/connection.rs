@@ -14,24 +14,24 @@ use super::url::SecretUrl;
 
 /// Timeout for connecting.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// No attempt begins on an older connection. Kubernetes lets DNS answers be cached for as long.
+/// No attempt begins on an older connection. Kubernetes lets DNS responses be cached for as long.
 const AGE_MAX: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
 
-pub(super) struct Connection {
+pub(super) struct WebhookConnection {
     proxy: Option<SecretUrl>,
     /// Absent during an attempt, so that one that fails or is dropped closes the connection.
-    idle: Option<OpenClient>,
+    idle: Option<SingleConnectionClient>,
 }
 
 /// A client with at most one connection, which it opens at its first request.
-pub(super) struct OpenClient {
+pub(super) struct SingleConnectionClient {
     pub(super) client: Client,
     tls: Arc<ClientConfig>,
     since: Instant,
 }
 
-impl Connection {
+impl WebhookConnection {
     pub(super) fn new(proxy: Option<SecretUrl>) -> Self {
         Self { proxy, idle: None }
     }
@@ -41,8 +41,13 @@ impl Connection {
     }
 
     /// The client for an attempt that begins `now`.
-    pub(super) fn take(&mut self, tls: &Arc<ClientConfig>, now: Instant) -> reqwest::Result<OpenClient> {
-        let is_current = |idle: &OpenClient| now < idle.since + AGE_MAX && Arc::ptr_eq(&idle.tls, tls);
+    pub(super) fn take(
+        &mut self,
+        tls: &Arc<ClientConfig>,
+        now: Instant,
+    ) -> reqwest::Result<SingleConnectionClient> {
+        let is_current =
+            |idle: &SingleConnectionClient| now < idle.since + AGE_MAX && Arc::ptr_eq(&idle.tls, tls);
         if let Some(idle) = self.idle.take().filter(is_current) {
             return Ok(idle);
         }
@@ -61,7 +66,7 @@ impl Connection {
         if let Some(proxy) = &self.proxy {
             builder = builder.proxy(Proxy::all(proxy.expose().clone())?);
         }
-        Ok(OpenClient {
+        Ok(SingleConnectionClient {
             client: builder.build()?,
             tls: Arc::clone(tls),
             since: now,
@@ -69,7 +74,7 @@ impl Connection {
     }
 
     /// Keeps the connection of an attempt that has succeeded.
-    pub(super) fn keep(&mut self, open: OpenClient) {
+    pub(super) fn keep(&mut self, open: SingleConnectionClient) {
         self.idle = Some(open);
     }
 }
@@ -84,7 +89,7 @@ mod tests {
     fn a_connection_that_works_is_replaced_when_it_is_old() {
         let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
         let tls = Arc::new(tls.with_no_client_auth());
-        let mut connection = Connection::new(None);
+        let mut connection = WebhookConnection::new(None);
         let start = Instant::now();
         for (second, opened) in [(0, 0), (29, 0), (30, 30), (59, 30), (600, 600)] {
             let open = connection

@@ -10,10 +10,10 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, Heade
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::appended_event::AppendedEvent;
+use super::appended_event::AppendedCloudEvent;
 use super::media_type;
-use crate::endpoint::{Call, Caller};
-use crate::operation::{Base64, Fields, Headers, Operation};
+use crate::endpoint::{DeliveryCall, DeliveryCaller};
+use crate::operation::{Base64Bytes, DeliveryHeaders, DeliveryMetadata, OperationToDeliver};
 
 const BATCH_TYPE: &str = "application/cloudevents-batch+json";
 /// A longer `--http-content-type` is left out of batches, whose size has to be known beforehand. RFC 6838 allows no longer name.
@@ -24,7 +24,7 @@ const EVENT_TYPE: &str = "io.raftlog.operation";
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// The part of a request that depends on its operations.
-pub(super) struct Message {
+pub(super) struct CloudEventRequest {
     /// The idempotency key. The same key always comes with the same body.
     pub(super) key: String,
     pub(super) headers: HeaderMap,
@@ -33,7 +33,7 @@ pub(super) struct Message {
 
 /// An element of a batch. Indexes and terms are strings, as the integers of CloudEvents have only 32 bits.
 #[derive(Serialize)]
-struct Event<'a> {
+struct BatchedCloudEvent<'a> {
     specversion: &'static str,
     id: &'a str,
     source: &'a str,
@@ -55,8 +55,8 @@ struct Event<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     tracestate: Option<&'a str>,
     #[serde(flatten)]
-    attributes: Headers<'a>,
-    data_base64: Base64<'a>,
+    attributes: DeliveryHeaders<'a>,
+    data_base64: Base64Bytes<'a>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -64,9 +64,9 @@ fn as_string<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Err
     serializer.collect_str(number)
 }
 
-impl Message {
+impl CloudEventRequest {
     /// `default_type` is the content type of an operation that has none of its own. The error is one line.
-    pub(super) fn of(call: &Call<'_>, default_type: &str) -> anyhow::Result<Self> {
+    pub(super) fn of(call: &DeliveryCall<'_>, default_type: &str) -> anyhow::Result<Self> {
         let message = match call.operations {
             [operation] if !call.is_batch => Self::single(call, operation, default_type),
             _ => Self::batch(call, default_type),
@@ -74,7 +74,11 @@ impl Message {
         message.map_err(|error| anyhow!("cannot make the request: {error}"))
     }
 
-    fn single(call: &Call<'_>, operation: &Operation<'_>, default_type: &str) -> Result<Self, Error> {
+    fn single(
+        call: &DeliveryCall<'_>,
+        operation: &OperationToDeliver<'_>,
+        default_type: &str,
+    ) -> Result<Self, CloudEventEncodeError> {
         let key = operation.key.clone();
         let fields = operation.fields_or_empty();
         let name = HeaderName::from_static;
@@ -89,7 +93,7 @@ impl Message {
             (name("ce-raftlogindex"), operation.index.into()),
             (name("ce-raftlogterm"), operation.term.into()),
         ]);
-        let event = AppendedEvent::of(call.caller, operation);
+        let event = AppendedCloudEvent::of(call.caller, operation);
         if let Some(content_type) = own_type(fields).or((!event.is_empty).then_some(default_type)) {
             headers.insert(CONTENT_TYPE, content_type.try_into()?);
         }
@@ -129,14 +133,14 @@ impl Message {
     }
 
     /// The leader's term is only a header, so that a repeat by another leader has the same body.
-    fn batch(call: &Call<'_>, default_type: &str) -> Result<Self, Error> {
+    fn batch(call: &DeliveryCall<'_>, default_type: &str) -> Result<Self, CloudEventEncodeError> {
         let default_type = Some(default_type).filter(|it| it.len() <= DEFAULT_TYPE_BYTES_MAX);
         let source = source(call);
         let events = call.operations.iter().map(|operation| {
             let fields = operation.fields_or_empty();
-            let event = AppendedEvent::of(call.caller, operation);
+            let event = AppendedCloudEvent::of(call.caller, operation);
             let trace = event_trace(call, operation);
-            Event {
+            BatchedCloudEvent {
                 specversion: SPEC_VERSION,
                 id: &operation.key,
                 source: &source,
@@ -151,7 +155,7 @@ impl Message {
                 tracestate: trace.and_then(TraceContext::tracestate),
                 time: fields.time.as_deref(),
                 attributes: event.attributes,
-                data_base64: Base64(if event.is_empty { &[] } else { &operation.data }),
+                data_base64: Base64Bytes(if event.is_empty { &[] } else { &operation.data }),
             }
         });
         let mut body = Vec::new();
@@ -169,36 +173,36 @@ impl Message {
     }
 }
 
-type Error = Box<dyn std::error::Error>;
+type CloudEventEncodeError = Box<dyn std::error::Error>;
 
-fn source(call: &Call<'_>) -> String {
+fn source(call: &DeliveryCall<'_>) -> String {
     match call.caller {
-        Caller::Executor { cluster, .. } => format!("/raftlog/{cluster}"),
-        Caller::Consumer(name) => format!("/raftlog/consumers/{name}"),
+        DeliveryCaller::Executor { cluster, .. } => format!("/raftlog/{cluster}"),
+        DeliveryCaller::Consumer(name) => format!("/raftlog/consumers/{name}"),
     }
 }
 
 /// The receivers of executors rely on a type that never changes.
-fn event_type<'a>(call: &Call<'_>, fields: &Fields<'a>) -> &'a str {
+fn event_type<'a>(call: &DeliveryCall<'_>, fields: &DeliveryMetadata<'a>) -> &'a str {
     let own = match call.caller {
-        Caller::Executor { .. } => None,
-        Caller::Consumer(_) => fields.headers.get("type"),
+        DeliveryCaller::Executor { .. } => None,
+        DeliveryCaller::Consumer(_) => fields.headers.get("type"),
     };
     own.filter(|own| !own.is_empty()).unwrap_or(EVENT_TYPE)
 }
 
 /// The context for the attributes of an event. An executor has none, because its context changes with each attempt, and the event must not.
-fn event_trace<'a>(call: &Call<'_>, operation: &Operation<'a>) -> Option<&'a TraceContext> {
+fn event_trace<'a>(call: &DeliveryCall<'_>, operation: &OperationToDeliver<'a>) -> Option<&'a TraceContext> {
     match call.caller {
-        Caller::Executor { .. } => None,
-        Caller::Consumer(_) => operation.trace,
+        DeliveryCaller::Executor { .. } => None,
+        DeliveryCaller::Consumer(_) => operation.trace,
     }
 }
 
-/// An executor's is `CLUSTER/FIRST-LAST-HASH`, with a hash of all indexes: batches of several subjects can differ in the middle. A
-/// consumer's batch is a part of one queue without gaps, so the keys of its ends are enough.
-fn batch_key(call: &Call<'_>) -> String {
-    let Caller::Executor { cluster, .. } = call.caller else {
+/// The idempotency key of a batch. An executor's is `CLUSTER/FIRST-LAST-HASH`, with a hash of all indexes: batches of several subjects can
+/// differ in the middle. A consumer's batch is a part of one queue without gaps, so the keys of its ends are enough.
+fn batch_key(call: &DeliveryCall<'_>) -> String {
+    let DeliveryCaller::Executor { cluster, .. } = call.caller else {
         let ends = [call.operations.first(), call.operations.last()];
         return ends.map(|end| end.map_or("", |end| &end.key)).join("_");
     };
@@ -210,22 +214,22 @@ fn batch_key(call: &Call<'_>) -> String {
 }
 
 /// Whether the request is a consumer's, and has its content type from `--http-content-type`.
-pub(super) fn uses_default_type(call: &Call<'_>) -> bool {
+pub(super) fn uses_default_type(call: &DeliveryCall<'_>) -> bool {
     match (call.caller, call.operations) {
-        (Caller::Consumer(_), [operation]) if !call.is_batch => {
+        (DeliveryCaller::Consumer(_), [operation]) if !call.is_batch => {
             own_type(operation.fields_or_empty()).is_none()
-                && !AppendedEvent::of(call.caller, operation).is_empty
+                && !AppendedCloudEvent::of(call.caller, operation).is_empty
         }
         _ => false,
     }
 }
 
 /// The operation's header `content-type`, if it may be used.
-fn own_type<'a>(fields: &Fields<'a>) -> Option<&'a str> {
+fn own_type<'a>(fields: &DeliveryMetadata<'a>) -> Option<&'a str> {
     media_type::of_submitter(fields.headers.get("content-type")?)
 }
 
-fn encoded(text: &str) -> Result<HeaderValue, Error> {
+fn encoded(text: &str) -> Result<HeaderValue, CloudEventEncodeError> {
     Ok(HeaderValue::from_str(&Cow::from(utf8_percent_encode(
         text, ENCODED,
     )))?)
@@ -239,11 +243,11 @@ mod tests {
     use crate::operation::batch_bytes;
     use crate::operation::tests::{call, operation};
 
-    fn single(operation: Operation<'_>) -> HeaderMap {
+    fn single(operation: OperationToDeliver<'_>) -> HeaderMap {
         let operations = [operation];
         let mut call = call(&operations);
         call.is_batch = false;
-        Message::of(&call, "a/b").unwrap().headers
+        CloudEventRequest::of(&call, "a/b").unwrap().headers
     }
 
     #[test]
@@ -278,7 +282,7 @@ mod tests {
         ];
         operations[1].fields = None;
         let mut call = call(&operations);
-        let message = Message::of(&call, "a/b").unwrap();
+        let message = CloudEventRequest::of(&call, "a/b").unwrap();
         let expected = json!([
             {
                 "specversion": "1.0", "id": "00000000000000c1/7", "source": "/raftlog/00000000000000c1",
@@ -294,7 +298,7 @@ mod tests {
         ]);
         assert_eq!(serde_json::from_slice::<Value>(&message.body).unwrap(), expected);
         call.leader_term = Some(9);
-        let again = Message::of(&call, "a/b").unwrap();
+        let again = CloudEventRequest::of(&call, "a/b").unwrap();
         assert_eq!(again.headers["raftlog-leader-term"], "9");
         assert_eq!((again.key, again.body), (message.key, message.body));
     }
@@ -311,15 +315,15 @@ mod tests {
         operations[0].key = "7-70".to_owned();
         operations[2].key = "9-90".to_owned();
         let mut call = call(&operations);
-        call.caller = Caller::Consumer("shop.bill");
-        let batch = Message::of(&call, "a/b").unwrap();
+        call.caller = DeliveryCaller::Consumer("shop.bill");
+        let batch = CloudEventRequest::of(&call, "a/b").unwrap();
         assert_eq!(batch.key, "7-70_9-90");
         let events: Vec<Value> = serde_json::from_slice(&batch.body).unwrap();
         let types: Vec<_> = events.iter().map(|event| &event["type"]).collect();
         assert_eq!(types, ["order paid", EVENT_TYPE, EVENT_TYPE]);
         call.operations = &operations[..1];
         call.is_batch = false;
-        let headers = Message::of(&call, "a/b").unwrap().headers;
+        let headers = CloudEventRequest::of(&call, "a/b").unwrap().headers;
         assert_eq!(
             ["ce-id", "ce-source", "ce-type"].map(|name| &headers[name]),
             ["7-70", "/raftlog/consumers/shop.bill", "order%20paid"]
@@ -334,8 +338,9 @@ mod tests {
         let mut operations = [7, 8, 9].map(|index| operation(index, "a", &[]));
         operations[0].trace = first.as_ref();
         operations[2].trace = last.as_ref();
-        let contexts = |call: &Call<'_>| -> Value {
-            let events: Vec<Value> = serde_json::from_slice(&Message::of(call, "a/b").unwrap().body).unwrap();
+        let contexts = |call: &DeliveryCall<'_>| -> Value {
+            let events: Vec<Value> =
+                serde_json::from_slice(&CloudEventRequest::of(call, "a/b").unwrap().body).unwrap();
             events
                 .iter()
                 .map(|event| json!([event["traceparent"], event["tracestate"]]))
@@ -343,7 +348,7 @@ mod tests {
         };
         let mut call = call(&operations);
         assert_eq!(contexts(&call), json!([[null, null], [null, null], [null, null]]));
-        call.caller = Caller::Consumer("shop");
+        call.caller = DeliveryCaller::Consumer("shop");
         assert_eq!(
             contexts(&call),
             json!([[parents[0], "a=b"], [null, null], [parents[1], null]])
@@ -378,9 +383,9 @@ mod tests {
                 operations[0].term = u64::MAX;
                 let mut call = call(&operations);
                 let name = "n".repeat(128);
-                for caller in [call.caller, Caller::Consumer(&name)] {
+                for caller in [call.caller, DeliveryCaller::Consumer(&name)] {
                     call.caller = caller;
-                    let body = Message::of(&call, &default_type).unwrap().body;
+                    let body = CloudEventRequest::of(&call, &default_type).unwrap().body;
                     assert!(
                         body.len() <= batch_bytes(operations[0].data.len(), field_bytes),
                         "{}",
@@ -398,7 +403,7 @@ mod tests {
         operations[0].data = "null".into();
         let mut call = call(&operations);
         call.is_batch = false;
-        let message = Message::of(&call, "a/b").unwrap();
+        let message = CloudEventRequest::of(&call, "a/b").unwrap();
         assert_eq!(message.body, "null");
         assert!(!message.headers.contains_key("ce-tenant"));
     }

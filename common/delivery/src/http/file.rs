@@ -16,7 +16,7 @@ use tracing::warn;
 const BYTES_MAX: u64 = 4 << 20;
 
 /// A value that is made from the contents of a file.
-pub(super) struct FromFile<T> {
+pub(super) struct FileBackedSetting<T> {
     flag: &'static str,
     path: PathBuf,
     /// The error is a phrase without the contents, which may be secret.
@@ -27,7 +27,7 @@ pub(super) struct FromFile<T> {
     error: Option<String>,
 }
 
-impl<T> FromFile<T> {
+impl<T> FileBackedSetting<T> {
     pub(super) fn new(flag: &'static str, path: PathBuf, parse: fn(&[u8]) -> anyhow::Result<T>) -> Self {
         Self {
             flag,
@@ -98,7 +98,7 @@ mod tests {
     async fn the_last_valid_contents_stay_in_use() {
         let directory = tempfile::TempDir::new().unwrap();
         let path = directory.path().join("number");
-        let mut file = FromFile::new("--number", path.clone(), number);
+        let mut file = FileBackedSetting::new("--number", path.clone(), number);
         let missing = file.value().await.unwrap_err().to_string();
         assert!(
             missing.contains("--number") && missing.contains("No such file"),

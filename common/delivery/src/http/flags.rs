@@ -12,7 +12,7 @@ const CONTENT_TYPE: &str = "application/octet-stream";
 
 /// The requests to a URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub struct HttpFlags {
+pub struct HttpDeliveryFlags {
     /// URL that operations are posted to, with --executor http or by deliver: http:// or https://
     #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true)]
     pub http_url: Option<SecretUrl>,
@@ -23,7 +23,7 @@ pub struct HttpFlags {
     pub(super) http_proxy: Option<SecretUrl>,
     /// Format of the header Idempotency-Key in requests to --http-url [default: plain]
     #[arg(long, env = "REPLICATOR_HTTP_IDEMPOTENCY_KEY", value_name = "FORMAT")]
-    pub(super) http_idempotency_key: Option<KeyFormat>,
+    pub(super) http_idempotency_key: Option<IdempotencyKeyFormat>,
     /// Content-Type of operations without one, in requests to --http-url [default: application/octet-stream]
     #[arg(long, env = "REPLICATOR_HTTP_CONTENT_TYPE", value_name = "TYPE", value_parser = headers::content_type)]
     pub(super) http_content_type: Option<String>,
@@ -63,7 +63,7 @@ pub struct HttpFlags {
 
 /// The format of the header `Idempotency-Key`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(super) enum KeyFormat {
+pub(super) enum IdempotencyKeyFormat {
     /// The key as it is
     #[default]
     Plain,
@@ -71,7 +71,7 @@ pub(super) enum KeyFormat {
     Quoted,
 }
 
-impl HttpFlags {
+impl HttpDeliveryFlags {
     /// The first of these flags that is given.
     pub fn first_given(&self) -> Option<&'static str> {
         let flags = [
@@ -92,7 +92,7 @@ impl HttpFlags {
             .find_map(|(is_given, flag)| is_given.then_some(flag))
     }
 
-    pub(super) fn key_format(&self) -> KeyFormat {
+    pub(super) fn key_format(&self) -> IdempotencyKeyFormat {
         self.http_idempotency_key.unwrap_or_default()
     }
 
@@ -107,8 +107,8 @@ mod tests {
 
     #[test]
     fn defaults_are_as_documented() {
-        let flags = HttpFlags::default();
-        assert_eq!(flags.key_format(), KeyFormat::Plain);
+        let flags = HttpDeliveryFlags::default();
+        assert_eq!(flags.key_format(), IdempotencyKeyFormat::Plain);
         assert_eq!(flags.content_type(), "application/octet-stream");
     }
 }

@@ -6,7 +6,7 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 /// The most headers that can be configured. Servers do not accept more.
 const HEADERS_MAX: usize = 100;
 /// Headers that the replicator sets itself. A prefix ends with `-`.
-const OWN: [&str; 7] = [
+const RESERVED: [&str; 7] = [
     "ce-",
     "connection",
     "content-length",
@@ -29,7 +29,7 @@ pub(super) fn of_lines(contents: &[u8]) -> anyhow::Result<HeaderMap> {
             Some((name, secret(value.trim_start())?))
         });
         let (name, value) = header.ok_or_else(|| anyhow!("line {number} is not of the form NAME: VALUE"))?;
-        if is_own(name.as_str()) {
+        if is_reserved(name.as_str()) {
             bail!("line {number} sets {name}, which each request has already");
         }
         if headers.len() == HEADERS_MAX {
@@ -58,8 +58,9 @@ fn secret(value: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-fn is_own(name: &str) -> bool {
-    OWN.iter()
+fn is_reserved(name: &str) -> bool {
+    RESERVED
+        .iter()
         .any(|own| name == *own || own.ends_with('-') && name.starts_with(own))
 }
 

@@ -1,14 +1,14 @@
 //! Decides whether a submitter's `content-type` may become that of a request.
 
 /// If a content type began like this, a receiver would take the event's attributes from the submitter's data.
-const FORGED: &str = "application/cloudevents";
+const CLOUD_EVENTS_PREFIX: &str = "application/cloudevents";
 
 /// Returns the text if it is exactly one media type of RFC 9110 in ASCII, and not that of a structured CloudEvent. Receivers differ in how
 /// they read anything else, such as a list.
 pub(super) fn of_submitter(text: &str) -> Option<&str> {
     let text = text.trim_matches(' ');
-    let start = text.get(..FORGED.len());
-    if start.is_some_and(|start| start.eq_ignore_ascii_case(FORGED)) {
+    let start = text.get(..CLOUD_EVENTS_PREFIX.len());
+    if start.is_some_and(|start| start.eq_ignore_ascii_case(CLOUD_EVENTS_PREFIX)) {
         return None;
     }
     let mut rest = after_token(after_token(text)?.strip_prefix('/')?)?;

@@ -1,6 +1,5 @@
 //! Posts operations to a URL, with a key by which the endpoint recognizes a repeat.
 
-mod answer;
 mod appended_event;
 mod connection;
 mod event;
@@ -8,6 +7,7 @@ mod file;
 mod flags;
 mod headers;
 mod media_type;
+mod response;
 mod short_secrets;
 mod signature;
 mod url;
@@ -26,16 +26,18 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
-use crate::endpoint::{Call, Caller, Endpoint, printable_line};
-use answer::{Head, Meaning, is_about_endpoint, meaning};
-use connection::{Connection, OpenClient};
-use event::Message;
-use file::FromFile;
-use signature::Secrets;
+use crate::endpoint::{DeliveryCall, DeliveryCaller, DeliveryEndpoint, printable_line};
+use crate::outcome::{
+    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+};
+use connection::{SingleConnectionClient, WebhookConnection};
+use event::CloudEventRequest;
+use file::FileBackedSetting;
+use response::{HttpResponseHead, HttpResponseOutcome, classify, is_about_endpoint};
+use signature::WebhookSigningSecrets;
 
-pub use flags::HttpFlags;
-use flags::KeyFormat;
+pub use flags::HttpDeliveryFlags;
+use flags::IdempotencyKeyFormat;
 pub use url::SecretUrl;
 
 /// Limits for reading the body of a failure, whose first line goes into messages.
@@ -43,38 +45,38 @@ const REASON_BYTES_MAX: usize = 4 << 10;
 const REASON_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// An endpoint that posts to one URL, over at most one connection.
-pub struct Http {
-    connection: Connection,
+pub struct WebhookEndpoint {
+    connection: WebhookConnection,
     url: SecretUrl,
     content_type: String,
-    key_format: KeyFormat,
+    key_format: IdempotencyKeyFormat,
     /// Statuses of failures that count like 503.
     down_statuses: Vec<u16>,
-    /// Shared by all values for the same URL.
-    files: Arc<Mutex<Files>>,
+    /// Shared by all instances for the same URL.
+    files: Arc<Mutex<WebhookCredentialFiles>>,
 }
 
 /// The settings that can change while the replicator runs.
-struct Files {
-    trust: Trust,
+struct WebhookCredentialFiles {
+    trust: WebhookTrustRoots,
     /// The user's headers. The last file has precedence.
-    headers: Vec<FromFile<HeaderMap>>,
-    secrets: Option<FromFile<Secrets>>,
+    headers: Vec<FileBackedSetting<HeaderMap>>,
+    secrets: Option<FileBackedSetting<WebhookSigningSecrets>>,
     /// The last result, and the time just before the files were read for it.
-    last: Option<(Instant, Result<Settings, Failed>)>,
+    last: Option<(Instant, Result<WebhookCredentials, DeliveryFailure>)>,
 }
 
 /// The contents of the files for an attempt.
 #[derive(Clone)]
-struct Settings {
+struct WebhookCredentials {
     tls: Arc<ClientConfig>,
     headers: Vec<Arc<HeaderMap>>,
-    secrets: Option<Arc<Secrets>>,
+    secrets: Option<Arc<WebhookSigningSecrets>>,
 }
 
-impl Files {
+impl WebhookCredentialFiles {
     /// The contents of the files, as read after `begin`. Attempts that have waited during one read share the next read.
-    async fn since(&mut self, begin: Instant) -> Result<Settings, Failed> {
+    async fn since(&mut self, begin: Instant) -> Result<WebhookCredentials, DeliveryFailure> {
         if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
             return settings.clone();
         }
@@ -84,10 +86,10 @@ impl Files {
         settings
     }
 
-    async fn read(&mut self) -> anyhow::Result<Settings> {
+    async fn read(&mut self) -> anyhow::Result<WebhookCredentials> {
         let tls = match &mut self.trust {
-            Trust::System(tls) => Arc::clone(tls),
-            Trust::Private(file) => file.value().await?,
+            WebhookTrustRoots::System(tls) => Arc::clone(tls),
+            WebhookTrustRoots::Private(file) => file.value().await?,
         };
         let mut headers = Vec::new();
         for file in &mut self.headers {
@@ -97,7 +99,7 @@ impl Files {
             Some(file) => Some(file.value().await?),
             None => None,
         };
-        Ok(Settings {
+        Ok(WebhookCredentials {
             tls,
             headers,
             secrets,
@@ -105,47 +107,51 @@ impl Files {
     }
 }
 
-impl fmt::Display for Http {
+impl fmt::Display for WebhookEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the endpoint {}", self.url)
     }
 }
 
-enum Trust {
+enum WebhookTrustRoots {
     /// The CAs that the system trusts.
     System(Arc<ClientConfig>),
     /// The CAs in a file.
-    Private(FromFile<ClientConfig>),
+    Private(FileBackedSetting<ClientConfig>),
 }
 
 /// The body of a response.
-enum Body {
+enum WebhookResponseBody {
     /// The whole body, or as much as was requested.
     Read(Bytes),
     /// The connection broke, or the time ran out.
     Broken,
 }
 
-impl Http {
+impl WebhookEndpoint {
     /// Posts to `url`, as the other flags say. The error is one line.
-    pub fn new(url: SecretUrl, flags: &HttpFlags) -> anyhow::Result<Self> {
+    pub fn new(url: SecretUrl, flags: &HttpDeliveryFlags) -> anyhow::Result<Self> {
         let trust = match &flags.http_ca {
-            Some(path) => Trust::Private(FromFile::new("--http-ca", path.clone(), trusting)),
-            None => Trust::System(Arc::new(trusting_the_system(&url, flags)?)),
+            Some(path) => {
+                WebhookTrustRoots::Private(FileBackedSetting::new("--http-ca", path.clone(), trusting))
+            }
+            None => WebhookTrustRoots::System(Arc::new(trusting_the_system(&url, flags)?)),
         };
         let lines = flags.http_headers.clone();
-        let lines = lines.map(|path| FromFile::new("--http-headers", path, headers::of_lines));
+        let lines = lines.map(|path| FileBackedSetting::new("--http-headers", path, headers::of_lines));
         let token = flags.http_token_file.clone();
-        let token = token.map(|path| FromFile::new("--http-token-file", path, headers::of_token));
+        let token = token.map(|path| FileBackedSetting::new("--http-token-file", path, headers::of_token));
         let secrets = flags.http_signing_secret_file.clone();
-        let secrets = secrets.map(|path| FromFile::new("--http-signing-secret-file", path, Secrets::parse));
+        let secrets = secrets.map(|path| {
+            FileBackedSetting::new("--http-signing-secret-file", path, WebhookSigningSecrets::parse)
+        });
         Ok(Self {
-            connection: Connection::new(flags.http_proxy.clone()),
+            connection: WebhookConnection::new(flags.http_proxy.clone()),
             url,
             content_type: flags.content_type().to_owned(),
             key_format: flags.key_format(),
             down_statuses: Vec::new(),
-            files: Arc::new(Mutex::new(Files {
+            files: Arc::new(Mutex::new(WebhookCredentialFiles {
                 trust,
                 headers: lines.into_iter().chain(token).collect(),
                 secrets,
@@ -156,7 +162,7 @@ impl Http {
 
     /// Makes these statuses of failures mean that the endpoint is down, as 503 does.
     #[must_use]
-    pub fn down_at(mut self, statuses: Vec<u16>) -> Self {
+    pub fn with_down_statuses(mut self, statuses: Vec<u16>) -> Self {
         self.down_statuses = statuses;
         self
     }
@@ -167,37 +173,45 @@ impl Http {
     }
 
     /// Sends the request, and returns the head of the response with its connection.
-    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, OpenClient, Settings), Failed> {
+    async fn send(
+        &mut self,
+        call: &DeliveryCall<'_>,
+    ) -> Result<(Response, SingleConnectionClient, WebhookCredentials), DeliveryFailure> {
         let begin = Instant::now();
         let settings = self.files.lock().await.since(begin).await?;
         let open = self.connection.take(&settings.tls, begin);
-        let open =
-            open.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
+        let open = open
+            .map_err(|error| DeliveryFailure::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
         let request = self.request(&open, call, &settings).map_err(unsent)?;
         match open.client.execute(request).await {
             Ok(response) => Ok((response, open, settings)),
-            Err(error) => Err(self.no_answer(&format!(": {}", chain(&error)))),
+            Err(error) => Err(self.no_response(&format!(": {}", chain(&error)))),
         }
     }
 
-    fn no_answer(&self, detail: &str) -> Failed {
-        Failed::unanswered(match self.connection.proxy() {
+    fn no_response(&self, detail: &str) -> DeliveryFailure {
+        DeliveryFailure::no_response(match self.connection.proxy() {
             Some(proxy) => format!("no answer through the proxy {proxy}{detail}"),
             None => format!("no answer{detail}"),
         })
     }
 
     /// The error is one line.
-    fn request(&self, open: &OpenClient, call: &Call<'_>, settings: &Settings) -> anyhow::Result<Request> {
-        let Message {
+    fn request(
+        &self,
+        open: &SingleConnectionClient,
+        call: &DeliveryCall<'_>,
+        settings: &WebhookCredentials,
+    ) -> anyhow::Result<Request> {
+        let CloudEventRequest {
             key,
             mut headers,
             body,
-        } = Message::of(call, &self.content_type)?;
+        } = CloudEventRequest::of(call, &self.content_type)?;
         let invalid = |error| anyhow!("cannot make the request: {error}");
         let idempotency_key = match self.key_format {
-            KeyFormat::Plain => HeaderValue::from_str(&key),
-            KeyFormat::Quoted => format!("\"{key}\"").try_into(),
+            IdempotencyKeyFormat::Plain => HeaderValue::from_str(&key),
+            IdempotencyKeyFormat::Quoted => format!("\"{key}\"").try_into(),
         };
         headers.insert(
             HeaderName::from_static("idempotency-key"),
@@ -219,17 +233,17 @@ impl Http {
         request.map_err(|error| anyhow!("cannot call --http-url: {}", chain(&error)))
     }
 
-    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers, the signing
-    /// secrets and the secrets of both URLs are hidden in it.
+    /// The first line in the body of a failure. Endpoints respond with "invalid token ..." and the like, so the user's headers, the signing
+    /// secrets and the secrets of both URLs are redacted from it.
     async fn reason(
         &self,
-        caller: Caller<'_>,
+        caller: DeliveryCaller<'_>,
         response: Response,
-        settings: &Settings,
+        settings: &WebhookCredentials,
         until: Instant,
     ) -> String {
         let until = until.min(Instant::now() + REASON_TIME_MAX);
-        let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
+        let WebhookResponseBody::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
             return String::new();
         };
         let headers = settings.headers.iter().flat_map(|headers| headers.values());
@@ -239,39 +253,39 @@ impl Http {
         let urls = || self.connection.proxy().into_iter().chain([&self.url]);
         let mut text = urls().fold(text, |text, url| url.hide_in(&text));
         // The errors of a worker go to the cluster, where other teams may read them.
-        if matches!(caller, Caller::Consumer(_)) {
+        if matches!(caller, DeliveryCaller::Consumer(_)) {
             let of_urls: Vec<String> = urls().flat_map(SecretUrl::credentials_and_query).collect();
             text = short_secrets::hide(&text, of_urls.iter().map(String::as_str).chain(headers));
         }
         printable_line(text.as_bytes())
     }
 
-    async fn post(&mut self, call: &Call<'_>) -> Outcome {
+    async fn post(&mut self, call: &DeliveryCall<'_>) -> DeliveryOutcome {
         let until = Instant::now() + call.timeout;
         let Ok(sent) = timeout_at(until, self.send(call)).await else {
-            return Err(self.no_answer(&format!(" within {:?}", call.timeout)));
+            return Err(self.no_response(&format!(" within {:?}", call.timeout)));
         };
         let (response, open, settings) = sent?;
         let head = head(&response, &self.url);
         let now = SystemTime::now();
-        let asked_wait = head.asked_wait(now).unwrap_or_default();
+        let asked_wait = head.requested_wait(now).unwrap_or_default();
         let is_down = self.down_statuses.contains(&head.status);
-        let (kind, message) = match meaning(head, call.leader_term, now) {
+        let (kind, message) = match classify(head, call.leader_term, now) {
             // The endpoint has executed the operation, even where its body breaks off.
-            Meaning::Executed => {
+            HttpResponseOutcome::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
-                    Body::Read(result) if !call.is_batch => Some(result),
-                    Body::Read(_) | Body::Broken => None,
+                    WebhookResponseBody::Read(result) if !call.is_batch => Some(result),
+                    WebhookResponseBody::Read(_) | WebhookResponseBody::Broken => None,
                 };
                 self.connection.keep(open);
-                return Ok(Executed { result });
+                return Ok(DeliverySuccess { result });
             }
-            Meaning::Failed(..) if is_down => (Kind::Later(asked_wait), None),
-            Meaning::Failed(kind, message) => (kind, message),
+            HttpResponseOutcome::Failed(..) if is_down => (DeliveryFailureKind::Transient(asked_wait), None),
+            HttpResponseOutcome::Failed(kind, message) => (kind, message),
         };
         let status = response.status();
         if let Some(message) = message {
-            return Err(Failed::new(kind, format!("{status}: {message}")));
+            return Err(DeliveryFailure::new(kind, format!("{status}: {message}")));
         }
         let reason = self.reason(call.caller, response, &settings, until).await;
         let why = match status {
@@ -280,7 +294,7 @@ impl Http {
             ),
             _ => status.to_string(),
         };
-        let mut failed = Failed::new(kind, why);
+        let mut failed = DeliveryFailure::new(kind, why);
         if is_down || is_about_endpoint(status.as_u16()) {
             failed = failed.about_endpoint();
         }
@@ -288,10 +302,10 @@ impl Http {
     }
 }
 
-impl Endpoint for Http {
-    fn another(&self) -> Self {
+impl DeliveryEndpoint for WebhookEndpoint {
+    fn new_instance(&self) -> Self {
         Self {
-            connection: Connection::new(self.connection.proxy().cloned()),
+            connection: WebhookConnection::new(self.connection.proxy().cloned()),
             url: self.url.clone(),
             content_type: self.content_type.clone(),
             key_format: self.key_format,
@@ -300,7 +314,7 @@ impl Endpoint for Http {
         }
     }
 
-    async fn attempt(&mut self, call: &Call<'_>) -> AttemptOutcomes {
+    async fn attempt(&mut self, call: &DeliveryCall<'_>) -> AttemptOutcomes {
         AttemptOutcomes::Whole(self.post(call).await)
     }
 
@@ -309,8 +323,8 @@ impl Endpoint for Http {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
-fn unsent(error: anyhow::Error) -> Failed {
-    Failed::unsent(format!("{error:#}"))
+fn unsent(error: anyhow::Error) -> DeliveryFailure {
+    DeliveryFailure::unsent(format!("{error:#}"))
 }
 
 /// Trusts these CAs only.
@@ -320,7 +334,7 @@ fn trusting(authorities: &[u8]) -> anyhow::Result<ClientConfig> {
 }
 
 /// Trusts the CAs of the system, which `http://` does not need.
-fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<ClientConfig> {
+fn trusting_the_system(url: &SecretUrl, flags: &HttpDeliveryFlags) -> anyhow::Result<ClientConfig> {
     let authorities = web::system_ca_certificates();
     let mut urls = flags.http_proxy.iter().chain([url]);
     if let Some(url) = urls.find(|url| url.expose().scheme() == "https")
@@ -331,9 +345,9 @@ fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<Cli
     web::config(authorities, None).map_err(anyhow::Error::msg)
 }
 
-fn head<'a>(response: &'a Response, url: &SecretUrl) -> Head<'a> {
+fn head<'a>(response: &'a Response, url: &SecretUrl) -> HttpResponseHead<'a> {
     let header = |name| response.headers().get(name)?.to_str().ok();
-    Head {
+    HttpResponseHead {
         status: response.status().as_u16(),
         retry_after: header(header::RETRY_AFTER),
         location: header(header::LOCATION).and_then(|location| url.shown_redirect(location)),
@@ -342,7 +356,7 @@ fn head<'a>(response: &'a Response, url: &SecretUrl) -> Head<'a> {
 
 /// Reads at most `bytes_max` bytes of the body. The connection is closed if there is more, and reused
 /// otherwise.
-async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body {
+async fn body(mut response: Response, bytes_max: usize, until: Instant) -> WebhookResponseBody {
     let mut read = Vec::new();
     loop {
         match timeout_at(until, response.chunk()).await {
@@ -350,11 +364,11 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body 
                 let free = bytes_max.saturating_sub(read.len());
                 read.extend_from_slice(chunk.get(..free).unwrap_or(&chunk));
                 if chunk.len() > free {
-                    return Body::Read(read.into());
+                    return WebhookResponseBody::Read(read.into());
                 }
             }
-            Ok(Ok(None)) => return Body::Read(read.into()),
-            Ok(Err(_)) | Err(_) => return Body::Broken,
+            Ok(Ok(None)) => return WebhookResponseBody::Read(read.into()),
+            Ok(Err(_)) | Err(_) => return WebhookResponseBody::Broken,
         }
     }
 }

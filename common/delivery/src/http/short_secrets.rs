@@ -8,11 +8,11 @@ fn is_separator(letter: char) -> bool {
     !letter.is_alphanumeric()
 }
 
-/// Hides each whole word of an answer that is also a word of what was `sent`. An answer may escape the punctuation between words.
-pub(super) fn hide<'a>(answer: &str, sent: impl Iterator<Item = &'a str>) -> String {
+/// Hides each whole word of a response that is also a word of what was `sent`. A response may escape the punctuation between words.
+pub(super) fn hide<'a>(response: &str, sent: impl Iterator<Item = &'a str>) -> String {
     let secrets: HashSet<&str> = sent.flat_map(|text| text.split(is_separator)).collect();
-    let mut shown = String::with_capacity(answer.len());
-    for part in answer.split_inclusive(is_separator) {
+    let mut shown = String::with_capacity(response.len());
+    for part in response.split_inclusive(is_separator) {
         let word = part.trim_end_matches(is_separator);
         let is_secret = !word.is_empty() && secrets.contains(word);
         shown.push_str(if is_secret { HIDDEN } else { word });
@@ -30,13 +30,13 @@ mod tests {
     fn only_whole_words_are_hidden() {
         let url: SecretUrl = "http://ann:p%2Fw@h/?key=k1&k2".parse().unwrap();
         let sent = url.credentials_and_query();
-        for (answer, shown) in [
+        for (response, shown) in [
             ("no key k1, k2", "no key [hidden], [hidden]"),
             ("ann:p&#47;w!", "[hidden]:[hidden]&#47;[hidden]!"),
             ("cannot pay  €5", "cannot pay  €5"),
             ("", ""),
         ] {
-            assert_eq!(hide(answer, sent.iter().map(String::as_str)), shown);
+            assert_eq!(hide(response, sent.iter().map(String::as_str)), shown);
         }
     }
 }

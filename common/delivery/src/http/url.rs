@@ -47,15 +47,15 @@ impl SecretUrl {
         &self.0
     }
 
-    /// Removes the secrets of this URL from an answer, such as "Cannot POST /hooks/TOKEN".
-    pub(super) fn hide_in(&self, answer: &str) -> String {
+    /// Removes the secrets of this URL from a response, such as "Cannot POST /hooks/TOKEN".
+    pub(super) fn hide_in(&self, response: &str) -> String {
         let url = &self.0;
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let mut answer = answer.to_owned();
+        let mut response = response.to_owned();
         // With its slashes, a path is recognized however short it is.
         for path in [url.path(), &decoded(url.path())] {
             if path != "/" {
-                answer = answer.replace(path, &format!("/{HIDDEN}"));
+                response = response.replace(path, &format!("/{HIDDEN}"));
             }
         }
         let user = url.username();
@@ -65,13 +65,13 @@ impl SecretUrl {
             .chain(url.path().split('/'))
             .chain(url.query().unwrap_or_default().split(['&', '=']));
         let mut sent: Vec<String> = parts.flat_map(|part| [part.to_owned(), decoded(part)]).collect();
-        // An answer may escape punctuation in its own way, as HTML does.
+        // A response may escape punctuation in its own way, as HTML does.
         let words = sent
             .iter()
             .flat_map(|part| part.split(|letter: char| !letter.is_ascii_alphanumeric()));
         sent.extend(words.map(str::to_owned).collect::<Vec<_>>());
         sent.push(STANDARD.encode(format!("{}:{}", decoded(user), decoded(password))));
-        secrets::hide(answer.as_bytes(), sent.iter().map(String::as_str))
+        secrets::hide(response.as_bytes(), sent.iter().map(String::as_str))
     }
 
     /// The user, the password and the values in the query, as they are sent and decoded.
@@ -151,14 +151,14 @@ mod tests {
     #[test]
     fn an_answer_does_not_repeat_a_secret() {
         let url = url("http://user:pass%2Fword@h/a/long-token?key=long%2Bquery");
-        for (answer, shown) in [
+        for (response, shown) in [
             ("Cannot POST /a/long-token", "Cannot POST /[hidden]"),
             ("long-token is unknown", "[hidden] is unknown"),
             ("pass/word long+query long%2Bquery", "[hidden] [hidden] [hidden]"),
             ("Basic dXNlcjpwYXNzL3dvcmQ=", "Basic [hidden]"),
             ("a user has no key", "a user has no key"),
         ] {
-            assert_eq!(url.hide_in(answer), shown);
+            assert_eq!(url.hide_in(response), shown);
         }
         let escaped = self::url("http://h/bot1:SECRETSECRET==").hide_in("bot1%3ASECRETSECRET&#x3D;");
         assert_eq!(escaped, "bot1%3A[hidden]&#x3D;");

@@ -37,7 +37,7 @@ const SHUTDOWN_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
-    if args.get(1).is_some_and(|word| word == guard::WORD) {
+    if args.get(1).is_some_and(|word| word == guard::SUBCOMMAND) {
         return guard::main(args.into_iter().skip(2));
     }
     let flags = match Flags::try_parse_from(args) {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
+use raftlog_delivery::{
+    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+};
 use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
 use rand::RngExt as _;
@@ -40,32 +42,32 @@ impl Endpoint<'_> {
         }
         let failure = outcomes.into_iter().find(Result::is_err);
         (
-            AttemptOutcomes::Whole(failure.unwrap_or(Ok(Executed::default()))),
+            AttemptOutcomes::Whole(failure.unwrap_or(Ok(DeliverySuccess::default()))),
             latency,
         )
     }
 
     /// Also returns whether the operation hangs.
-    fn execute(&self, operation: &Operation, random: &mut ChaCha8Rng) -> (Outcome, bool) {
+    fn execute(&self, operation: &Operation, random: &mut ChaCha8Rng) -> (DeliveryOutcome, bool) {
         let is_out = self
             .scenario
             .outages
             .iter()
             .any(|outage| outage.contains(&self.now));
         if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.noise) {
-            let retry_after = Kind::Later(Duration::from_millis(700));
+            let retry_after = DeliveryFailureKind::Transient(Duration::from_millis(700));
             let kinds = [
-                Kind::Unanswered,
-                Kind::Unanswered,
-                Kind::Later(Duration::ZERO),
+                DeliveryFailureKind::NoResponse,
+                DeliveryFailureKind::NoResponse,
+                DeliveryFailureKind::Transient(Duration::ZERO),
                 retry_after,
-                Kind::Fenced,
+                DeliveryFailureKind::Fenced,
             ];
             let kind = kinds[random.random_range(0..kinds.len())];
             let why = "down".to_owned();
             return (
-                Err(Failed::new(kind, why)),
-                kind == Kind::Unanswered && random.random_bool(0.3),
+                Err(DeliveryFailure::new(kind, why)),
+                kind == DeliveryFailureKind::NoResponse && random.random_bool(0.3),
             );
         }
         match self
@@ -73,10 +75,10 @@ impl Endpoint<'_> {
             .poison(operation.index)
             .filter(|_| !self.is_repaired)
         {
-            None => (Ok(Executed::default()), false),
-            Some(Poison::Rejected) => (Err(Failed::never("400")), false),
-            Some(Poison::Fails) => (Err(Failed::later("500")), false),
-            Some(Poison::Hangs) => (Err(Failed::unanswered("no answer")), true),
+            None => (Ok(DeliverySuccess::default()), false),
+            Some(Poison::Rejected) => (Err(DeliveryFailure::permanent("400")), false),
+            Some(Poison::Fails) => (Err(DeliveryFailure::transient("500")), false),
+            Some(Poison::Hangs) => (Err(DeliveryFailure::no_response("no answer")), true),
         }
     }
 }

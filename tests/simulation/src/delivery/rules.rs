@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_delivery::{AttemptOutcomes, Kind};
+use raftlog_delivery::{AttemptOutcomes, DeliveryFailureKind};
 use raftlog_executors::scheduler::{AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::Operation;
@@ -215,7 +215,7 @@ impl<'a> Rules<'a> {
             }
         }
         if let Some(Err(failed)) = answer.of(0)
-            && let Kind::Later(wait) = failed.kind
+            && let DeliveryFailureKind::Transient(wait) = failed.kind
         {
             self.tenure.not_before.insert(indexes[0], now + wait);
         }
@@ -235,7 +235,8 @@ impl<'a> Rules<'a> {
         // Where failures are parked, only a user skips, and may also skip an operation for which there is no space.
         let parks = self.scenario.config.policy.on_failure == OnFailure::Park;
         let is_commanded = parks && matches!(notice, Notice::Skipped(_));
-        let is_innocent = failure.failed.kind == Kind::Never && !is_rejected && !is_commanded;
+        let is_innocent =
+            failure.failed.kind == DeliveryFailureKind::Permanent && !is_rejected && !is_commanded;
         demand(
             !is_innocent,
             "only the rejected operations of a batch are given up",
@@ -244,7 +245,7 @@ impl<'a> Rules<'a> {
         self.tenure.is_stopped |= matches!(notice, Notice::Stopped(_));
         if let Notice::Parks(_) = notice {
             let attempts_max = self.scenario.config.policy.attempts_max;
-            let is_given_up = failure.failed.kind == Kind::Never
+            let is_given_up = failure.failed.kind == DeliveryFailureKind::Permanent
                 || attempts_max.is_some_and(|attempts_max| failure.attempts >= attempts_max);
             // Otherwise an outage would have looked the same to the scheduler.
             let is_justified = is_given_up || self.tenure.evidence.fail_alone.contains(&failure.index);

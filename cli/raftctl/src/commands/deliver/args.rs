@@ -3,7 +3,7 @@
 use std::{ffi::OsString, net::SocketAddr, time::Duration};
 
 use clap::Args;
-use raftlog_delivery::{Backoff, HttpFlags, attempt_timeout};
+use raftlog_delivery::{HttpDeliveryFlags, RetryBackoffRange, attempt_timeout};
 use raftlog_proto::v1::{ConsumerSettings, DeclareConsumerRequest};
 
 use crate::declaration::{DeclarationFlags, milliseconds};
@@ -13,7 +13,7 @@ pub(crate) struct DeliverArgs {
     #[command(flatten)]
     pub(super) declaration: DeclarationFlags,
     #[command(flatten)]
-    pub(super) http: HttpFlags,
+    pub(super) http: HttpDeliveryFlags,
     /// Statuses from 300 to 599 that mean that --http-url is down, as 503 does, and so park no queue; such as 410,302 [default: none]
     #[arg(
         long,
@@ -36,7 +36,7 @@ pub(crate) struct DeliverArgs {
     /// First and longest wait between the attempts of a queue, and between probes of an endpoint that is down [default: that of the
     /// consumer, at first 1s..1m]
     #[arg(long, env = "REPLICATOR_RETRY_BACKOFF", value_name = "MIN..MAX")]
-    retry_backoff: Option<Backoff>,
+    retry_backoff: Option<RetryBackoffRange>,
     /// Failed attempts of an operation after which its queue is parked; 0 for no limit [default: that of the consumer, at first 0]
     #[arg(long, env = "REPLICATOR_ATTEMPTS_MAX", value_name = "N")]
     attempts_max: Option<u32>,

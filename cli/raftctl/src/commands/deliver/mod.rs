@@ -6,7 +6,9 @@ mod progress;
 use std::{sync::Arc, time::Duration};
 
 use raftlog_client::Error;
-use raftlog_delivery::{ATTEMPT_TIMEOUT, CommandLine, Endpoint, Http, PerOperation};
+use raftlog_delivery::{
+    ATTEMPT_TIMEOUT, CommandLine, DeliveryEndpoint, ExecPerOperationEndpoint, WebhookEndpoint,
+};
 use raftlog_health::DeliverReason;
 use raftlog_net::listener::Connections;
 use raftlog_process::signals::Signals;
@@ -32,8 +34,8 @@ pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Res
         CommandLine::new(arguments.command.clone()),
     ) {
         (Some(url), None) => {
-            let http = Http::new(url.clone(), &arguments.http).map_err(CliError::usage)?;
-            let http = http.down_at(arguments.http_down_status.clone());
+            let http = WebhookEndpoint::new(url.clone(), &arguments.http).map_err(CliError::usage)?;
+            let http = http.with_down_statuses(arguments.http_down_status.clone());
             serve(common, arguments, &http, async || http.check_files().await).await
         }
         (None, None) => Err(CliError::usage(
@@ -43,7 +45,15 @@ pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Res
             Some(flag) => Err(CliError::usage(format!(
                 "{flag} does not apply to a command: remove it and its variable, or the command"
             ))),
-            None => serve(common, arguments, &PerOperation::new(command), async || Ok(())).await,
+            None => {
+                serve(
+                    common,
+                    arguments,
+                    &ExecPerOperationEndpoint::new(command),
+                    async || Ok(()),
+                )
+                .await
+            }
         },
     }
 }
@@ -52,7 +62,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &DeliverArgs) -> Res
 async fn serve(
     common: &CommandContext,
     arguments: &DeliverArgs,
-    endpoint: &impl Endpoint,
+    endpoint: &impl DeliveryEndpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
 ) -> Result<(), CliError> {
     let mut signals = Signals::listen()
@@ -92,7 +102,7 @@ async fn serve(
 async fn work(
     common: &CommandContext,
     arguments: &DeliverArgs,
-    endpoint: &impl Endpoint,
+    endpoint: &impl DeliveryEndpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
     monitor: &Arc<PushWorkerMonitor>,
     is_stopping: &watch::Sender<bool>,
@@ -113,7 +123,7 @@ async fn work(
             }
             Err(failure) => return Err(failure),
             Ok(client) => {
-                match raftlog_push::run(&client, endpoint.another(), &settings, monitor, stop()).await {
+                match raftlog_push::run(&client, endpoint.new_instance(), &settings, monitor, stop()).await {
                     Ok(()) => return Ok(()),
                     Err(error) if is_temporary(&error) || (keeps_trying && !is_deleted(&error)) => {
                         monitor.failed(&error);

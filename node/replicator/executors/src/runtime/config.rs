@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use raftlog_delivery::{ATTEMPT_TIMEOUT, CommandLine, HttpFlags, SecretUrl};
+use raftlog_delivery::{ATTEMPT_TIMEOUT, CommandLine, HttpDeliveryFlags, SecretUrl};
 use raftlog_net::address;
 use raftlog_raft::ids::NodeNumber;
 
@@ -31,7 +31,7 @@ pub enum ExecutorConfig {
         /// The value of `--http-url`.
         url: Box<SecretUrl>,
         /// The other flags for requests.
-        http: Box<HttpFlags>,
+        http: Box<HttpDeliveryFlags>,
         /// Attempts and retries.
         calling: CallingConfig,
     },

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
-use raftlog_delivery::{Backoff, CommandLine, HttpFlags, attempt_timeout};
+use raftlog_delivery::{CommandLine, HttpDeliveryFlags, RetryBackoffRange, attempt_timeout};
 use raftlog_process::quantity;
 
 use crate::scheduler::OnFailure;
@@ -40,7 +40,7 @@ pub struct ExecutorFlags {
 
     /// Settings of the executor `http`
     #[command(flatten)]
-    pub(super) http: HttpFlags,
+    pub(super) http: HttpDeliveryFlags,
 
     /// How the command receives operations, with --executor exec [default: operation]
     #[arg(long, env = "REPLICATOR_EXEC_MODE", value_name = "MODE")]
@@ -71,7 +71,7 @@ pub struct ExecutorFlags {
 
     /// First and longest wait between attempts, with --executor http or exec [default: 100ms..30s]
     #[arg(long, env = "REPLICATOR_RETRY_BACKOFF", value_name = "MIN..MAX")]
-    pub(super) retry_backoff: Option<Backoff>,
+    pub(super) retry_backoff: Option<RetryBackoffRange>,
 
     /// Failed attempts after which an operation is given up, with --executor http or exec [default: no limit]
     #[arg(long, env = "REPLICATOR_ATTEMPTS_MAX", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]

@@ -4,7 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
+use raftlog_delivery::{
+    AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
+};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
@@ -26,7 +28,7 @@ impl Scheduler {
             AttemptOutcomes::Whole(Err(failed)) if count > 1 => {
                 return self.batch_failed(now, delivery, failed, random);
             }
-            AttemptOutcomes::Whole(Ok(_)) if count > 1 => vec![Ok(Executed::default()); count],
+            AttemptOutcomes::Whole(Ok(_)) if count > 1 => vec![Ok(DeliverySuccess::default()); count],
             AttemptOutcomes::Whole(outcome) => vec![outcome],
             AttemptOutcomes::Each(outcomes) => outcomes,
         };
@@ -46,7 +48,13 @@ impl Scheduler {
         self.hurry_suspects(now);
     }
 
-    fn take_outcomes(&mut self, now: Time, mut delivery: Delivery, outcomes: Vec<Outcome>, random: f64) {
+    fn take_outcomes(
+        &mut self,
+        now: Time,
+        mut delivery: Delivery,
+        outcomes: Vec<DeliveryOutcome>,
+        random: f64,
+    ) {
         let claims = std::mem::take(&mut delivery.claims);
         let is_single = claims.len() == 1;
         let mut outcomes = outcomes.into_iter();
@@ -110,7 +118,7 @@ impl Scheduler {
     }
 
     /// The failures of a delivery, with one more.
-    fn count_failure(&self, now: Time, delivery: &Delivery, failed: Failed) -> Failing {
+    fn count_failure(&self, now: Time, delivery: &Delivery, failed: DeliveryFailure) -> Failing {
         let before = delivery.failing.as_ref();
         let attempts = before.map_or(0, |before| before.last.attempts);
         let counted = before.map_or(0, |before| before.counted);
@@ -163,7 +171,7 @@ impl Scheduler {
     }
 
     /// Reacts to the failure of a whole batch: it is retried, or halved to find the operation at fault.
-    fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
+    fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: DeliveryFailure, random: f64) {
         let failing = self.count_failure(now, &delivery, failed);
         let first = failing.last.index;
         let kind = failing.last.failed.kind;
@@ -194,7 +202,7 @@ impl Scheduler {
                     HalvesSwapped,
                     std::mem::swap(&mut first, &mut second)
                 );
-                delivery.is_halving |= kind != Kind::Never;
+                delivery.is_halving |= kind != DeliveryFailureKind::Permanent;
                 delivery.halves.push(second);
                 self.deliveries.insert(Delivery {
                     halves: std::mem::take(&mut delivery.halves),
@@ -221,7 +229,7 @@ impl Scheduler {
     }
 
     /// The attempt at a single operation has failed.
-    fn operation_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
+    fn operation_failed(&mut self, now: Time, mut delivery: Delivery, failed: DeliveryFailure, random: f64) {
         let index = delivery.claims[0].operation.index;
         if self.backlog.hold_of(index).is_some() {
             let took = now - delivery.last.time;
@@ -260,7 +268,13 @@ impl Scheduler {
     }
 
     /// The attempt at an operation of a held queue has failed.
-    pub(super) fn held_failed(&mut self, now: Time, index: OperationIndex, failed: Failed, random: f64) {
+    pub(super) fn held_failed(
+        &mut self,
+        now: Time,
+        index: OperationIndex,
+        failed: DeliveryFailure,
+        random: f64,
+    ) {
         let Some((first, before)) = self.backlog.hold_of(index) else {
             return;
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_delivery::Failed;
+use raftlog_delivery::DeliveryFailure;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::Operation;
@@ -184,7 +184,7 @@ impl Scheduler {
                 self.held_failed(
                     now,
                     first,
-                    Failed::unsent("the parked operation cannot be read"),
+                    DeliveryFailure::unsent("the parked operation cannot be read"),
                     NO_JITTER,
                 );
             } else {

@@ -1,6 +1,6 @@
 //! Commands of administrators, and skipping.
 
-use raftlog_delivery::Failed;
+use raftlog_delivery::DeliveryFailure;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::Operation;
 use raftlog_time::Time;
@@ -197,7 +197,7 @@ impl Scheduler {
             index,
             term: self.backlog.operation(index)?.term,
             attempts: hold.status.attempts,
-            failed: Failed::never(&hold.status.error).summarized("there is no room to park it"),
+            failed: DeliveryFailure::permanent(&hold.status.error).summarized("there is no room to park it"),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the scheduler.
 
-use raftlog_delivery::{AttemptOutcomes, Failed};
+use raftlog_delivery::{AttemptOutcomes, DeliveryFailure};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::Operation;
 
@@ -82,7 +82,7 @@ pub struct Failure {
     /// Consecutive failed attempts.
     pub attempts: u64,
     /// The outcome of the last of them.
-    pub failed: Failed,
+    pub failed: DeliveryFailure,
 }
 
 /// Events that users should know of.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use raftlog_delivery::Kind;
+use raftlog_delivery::DeliveryFailureKind;
 use raftlog_time::{Backoff, jitter};
 
 /// How failed operations are handled.
@@ -41,9 +41,9 @@ pub(super) enum Next {
 impl Policy {
     /// `attempts` have failed. Only `counted` of them count towards the limit, see [`Kind::is_counted`].
     /// `random` is in 0.0..1.0.
-    pub(super) fn after(&self, kind: Kind, attempts: u64, counted: u64, random: f64) -> Next {
+    pub(super) fn after(&self, kind: DeliveryFailureKind, attempts: u64, counted: u64, random: f64) -> Next {
         let is_last = kind.is_counted() && self.attempts_max.is_some_and(|max| counted >= max);
-        if kind == Kind::Never || is_last {
+        if kind == DeliveryFailureKind::Permanent || is_last {
             return Next::GiveUp(self.on_failure);
         }
         Next::RetryIn(self.wait(attempts, random).max(kind.retry_after()))
@@ -88,7 +88,7 @@ mod tests {
             (64, 1.0, 1000),
             (u64::MAX, 1.0, 1000),
         ] {
-            let next = policy.after(Kind::Unanswered, attempts, attempts, random);
+            let next = policy.after(DeliveryFailureKind::NoResponse, attempts, attempts, random);
             assert_eq!(next, Next::RetryIn(expected * MS), "{attempts} {random}");
         }
     }
@@ -102,25 +102,25 @@ mod tests {
             (5000 * MS, 5000 * MS),
             (Duration::MAX, RETRY_AFTER_MAX),
         ] {
-            let next = policy.after(Kind::Later(retry_after), 1, 1, 1.0);
+            let next = policy.after(DeliveryFailureKind::Transient(retry_after), 1, 1, 1.0);
             assert_eq!(next, Next::RetryIn(expected), "{retry_after:?}");
         }
     }
 
     #[test]
     fn an_operation_is_given_up_at_the_limit_or_after_a_permanent_failure() {
-        let later = Kind::Later(Duration::ZERO);
+        let later = DeliveryFailureKind::Transient(Duration::ZERO);
         for on_failure in [OnFailure::Stop, OnFailure::Skip] {
             for (attempts_max, kind, attempts, gives_up) in [
                 (None, later, u64::MAX, false),
-                (None, Kind::Unanswered, u64::MAX, false),
-                (None, Kind::Never, 1, true),
+                (None, DeliveryFailureKind::NoResponse, u64::MAX, false),
+                (None, DeliveryFailureKind::Permanent, 1, true),
                 (Some(3), later, 2, false),
                 (Some(3), later, 3, true),
-                (Some(3), Kind::Unanswered, 3, true),
-                (Some(3), Kind::Never, 1, true),
-                (Some(3), Kind::Fenced, u64::MAX, false),
-                (Some(3), Kind::Unsent, u64::MAX, false),
+                (Some(3), DeliveryFailureKind::NoResponse, 3, true),
+                (Some(3), DeliveryFailureKind::Permanent, 1, true),
+                (Some(3), DeliveryFailureKind::Fenced, u64::MAX, false),
+                (Some(3), DeliveryFailureKind::Unsent, u64::MAX, false),
                 (Some(1), later, 1, true),
             ] {
                 let next = policy(attempts_max, on_failure).after(kind, u64::MAX, attempts, 0.0);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_application::attributes::{Attributes, Envelope};
-use raftlog_delivery::{AttemptOutcomes, Executed, Failed};
+use raftlog_delivery::{AttemptOutcomes, DeliveryFailure, DeliverySuccess};
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::Operation;
 
@@ -31,19 +31,19 @@ fn config(on_failure: OnFailure) -> Config {
 }
 
 /// Fails attempts that contain one of these operations.
-fn failing(indexes: &[u64], failed: Failed) -> impl Fn(&[u64]) -> AttemptOutcomes {
+fn failing(indexes: &[u64], failed: DeliveryFailure) -> impl Fn(&[u64]) -> AttemptOutcomes {
     move |attempt| {
         let fails = attempt.iter().any(|index| indexes.contains(index));
         AttemptOutcomes::Whole(if fails {
             Err(failed.clone())
         } else {
-            Ok(Executed::default())
+            Ok(DeliverySuccess::default())
         })
     }
 }
 
 fn works() -> impl Fn(&[u64]) -> AttemptOutcomes {
-    failing(&[], Failed::later("500"))
+    failing(&[], DeliveryFailure::transient("500"))
 }
 
 impl Rig {
@@ -162,7 +162,7 @@ impl Rig {
 fn by_default_a_failure_holds_up_all_subjects() {
     let mut rig = Rig::new(config(OnFailure::Stop), "abc");
     assert_eq!(
-        rig.answer(8, failing(&[2], Failed::later("500"))),
+        rig.answer(8, failing(&[2], DeliveryFailure::transient("500"))),
         "1 2 2 2 2 2 2 2"
     );
     assert_eq!(rig.now, Time(6_300_000));
@@ -178,7 +178,10 @@ fn other_subjects_overtake_but_the_executed_index_waits() {
         ..config(OnFailure::Stop)
     };
     let mut rig = Rig::new(config, "aab--");
-    assert_eq!(rig.answer(5, failing(&[1], Failed::later("500"))), "1 3 4 5 1");
+    assert_eq!(
+        rig.answer(5, failing(&[1], DeliveryFailure::transient("500"))),
+        "1 3 4 5 1"
+    );
     assert_eq!(rig.executed, 0);
     assert_eq!(rig.answer(9, works()), "1 2");
     assert_eq!(rig.executed, 5);
@@ -202,10 +205,10 @@ fn a_batch_is_retried_whole_and_halved_when_it_is_rejected() {
     };
     let mut rig = Rig::new(config, "abababab");
     assert_eq!(
-        rig.answer(2, failing(&[3], Failed::later("500"))),
+        rig.answer(2, failing(&[3], DeliveryFailure::transient("500"))),
         "1+2+3+4+5+6+7+8 1+2+3+4+5+6+7+8"
     );
-    let attempts = rig.answer(9, failing(&[3], Failed::never("400")));
+    let attempts = rig.answer(9, failing(&[3], DeliveryFailure::permanent("400")));
     assert_eq!(attempts, "1+2+3+4+5+6+7+8 1+2+3+4 1+2 3+4 3 4+5+6+7+8");
     assert_eq!(rig.executed, 8);
 }
@@ -216,9 +219,16 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
         batch: Some(8),
         ..config(OnFailure::Skip)
     };
-    for (failed, expected) in [(Failed::later("again"), "1 3"), (Failed::never("no"), "")] {
+    for (failed, expected) in [
+        (DeliveryFailure::transient("again"), "1 3"),
+        (DeliveryFailure::permanent("no"), ""),
+    ] {
         let mut rig = Rig::new(config, "aba");
-        let outcomes = vec![Err(failed), Ok(Executed::default()), Ok(Executed::default())];
+        let outcomes = vec![
+            Err(failed),
+            Ok(DeliverySuccess::default()),
+            Ok(DeliverySuccess::default()),
+        ];
         assert_eq!(
             rig.answer(1, |_| AttemptOutcomes::Each(outcomes.clone())),
             "1+2+3"
@@ -232,7 +242,7 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
 fn a_failing_subject_is_parked_after_another_has_succeeded() {
     let mut rig = Rig::new(config(OnFailure::Park), "aabab");
     assert_eq!(
-        rig.answer(8, failing(&[1], Failed::later("500"))),
+        rig.answer(8, failing(&[1], DeliveryFailure::transient("500"))),
         "1 1 1 1 1 3 1 5"
     );
     assert_eq!((rig.executed, &rig.parked[..]), (5, &[1, 2, 4][..]));
@@ -250,7 +260,7 @@ fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
     let mut rig = Rig::new(config, "abc");
     rig.running.rotate_right(1);
     assert_eq!(rig.answer(1, works()), "3");
-    rig.answer(100, failing(&[1, 2], Failed::unanswered("down")));
+    rig.answer(100, failing(&[1, 2], DeliveryFailure::no_response("down")));
     assert_eq!((rig.executed, &rig.parked[..]), (0, &[][..]));
     assert!(rig.scheduler.status().failure.is_some());
     rig.answer(9, works());
@@ -260,7 +270,7 @@ fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
 #[test]
 fn neither_an_outage_nor_its_end_parks_anything() {
     let mut rig = Rig::new(config(OnFailure::Park), "abcabc");
-    rig.answer(100, failing(&[1, 2, 3], Failed::unanswered("down")));
+    rig.answer(100, failing(&[1, 2, 3], DeliveryFailure::no_response("down")));
     assert!(rig.scheduler.status().failure.is_some());
     rig.answer(1, works());
     let recovered = rig.now;
@@ -278,7 +288,7 @@ fn a_subject_that_fills_the_window_is_parked() {
     };
     let mut rig = Rig::new(config, "aaaaaabb");
     assert_eq!(
-        rig.answer(8, failing(&[1], Failed::later("500"))),
+        rig.answer(8, failing(&[1], DeliveryFailure::transient("500"))),
         "1 1 1 1 1 7 1 8"
     );
     assert_eq!((rig.executed, rig.parked.len()), (8, 6));
@@ -291,7 +301,7 @@ fn operations_that_are_given_up_wait_for_a_command() {
         ..config(OnFailure::Park)
     };
     let mut rig = Rig::new(config, "--aaa");
-    let rejects = || failing(&[1, 3], Failed::never("400"));
+    let rejects = || failing(&[1, 3], DeliveryFailure::permanent("400"));
     assert_eq!(rig.answer(9, rejects()), "1 2 3");
     assert_eq!((rig.executed, &rig.parked[..]), (4, &[1, 3, 4][..]));
     assert!(rig.scheduler.status().is_parking_full);
@@ -307,7 +317,7 @@ fn operations_that_are_given_up_wait_for_a_command() {
 #[test]
 fn stopped_execution_continues_after_resume_or_skip() {
     let mut rig = Rig::new(config(OnFailure::Stop), "abc");
-    let rejects = || failing(&[2], Failed::never("400"));
+    let rejects = || failing(&[2], DeliveryFailure::permanent("400"));
     assert_eq!(rig.command(Command::Resume), Err(Refused::NotStopped));
     assert_eq!(rig.answer(9, rejects()), "1 2");
     assert!(rig.scheduler.status().is_stopped);
@@ -333,7 +343,10 @@ fn only_the_subjects_of_a_drop_or_a_retry_wait_until_it_is_confirmed() {
         (Command::Retry(first()), "1 2 3"),
     ] {
         let mut rig = Rig::new(config(OnFailure::Park), "aa");
-        assert_eq!(rig.answer(9, failing(&[1], Failed::never("400"))), "1");
+        assert_eq!(
+            rig.answer(9, failing(&[1], DeliveryFailure::permanent("400"))),
+            "1"
+        );
         rig.unconfirmed(command).unwrap();
         rig.log = Rig::new(config(OnFailure::Park), "aaab").log;
         rig.handle(Event::Committed(rig.log[2..].to_vec()));
@@ -345,7 +358,10 @@ fn only_the_subjects_of_a_drop_or_a_retry_wait_until_it_is_confirmed() {
 
 #[test]
 fn all_subjects_wait_until_a_skip_is_confirmed() {
-    for failed in [Failed::never("400"), Failed::later("500")] {
+    for failed in [
+        DeliveryFailure::permanent("400"),
+        DeliveryFailure::transient("500"),
+    ] {
         let mut rig = Rig::new(config(OnFailure::Stop), "abc");
         assert_eq!(rig.answer(1, failing(&[1], failed)), "1");
         assert_eq!(rig.unconfirmed(Command::Skip(OperationIndex(1))), Ok(1));
@@ -367,7 +383,10 @@ fn stubs_count_as_executed_without_an_attempt() {
 #[test]
 fn a_stub_is_not_parked_behind_its_subject() {
     let mut rig = Rig::new(config(OnFailure::Park), "aAab");
-    assert_eq!(rig.answer(9, failing(&[1], Failed::never("400"))), "1 4");
+    assert_eq!(
+        rig.answer(9, failing(&[1], DeliveryFailure::permanent("400"))),
+        "1 4"
+    );
     assert_eq!(rig.parked, [1, 3]);
     assert_eq!(rig.executed, 4);
 }

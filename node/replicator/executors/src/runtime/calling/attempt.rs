@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raftlog_delivery::{AttemptOutcomes, Call, Caller, Endpoint, Failed, Fields, Headers};
+use raftlog_delivery::{
+    AttemptOutcomes, DeliveryCall, DeliveryCaller, DeliveryEndpoint, DeliveryFailure, DeliveryHeaders,
+    DeliveryMetadata,
+};
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
 use raftlog_replicate_log::Operation;
 use raftlog_trace::TraceContext;
@@ -24,9 +27,15 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) async fn make(&self, endpoint: &mut impl Endpoint, metrics: &CallMetrics) -> AttemptOutcomes {
+    pub(super) async fn make(
+        &self,
+        endpoint: &mut impl DeliveryEndpoint,
+        metrics: &CallMetrics,
+    ) -> AttemptOutcomes {
         let Some(cluster) = self.cluster else {
-            return AttemptOutcomes::Whole(Err(Failed::unsent("the replicator has not met its node yet")));
+            return AttemptOutcomes::Whole(Err(DeliveryFailure::unsent(
+                "the replicator has not met its node yet",
+            )));
         };
         metrics.attempts.inc();
         metrics.retries.inc_by(u64::from(self.number > 1));
@@ -41,8 +50,8 @@ impl Attempt {
         let operations: Vec<_> = operations
             .map(|(at, operation)| delivered(cluster, operation, trace(at)))
             .collect();
-        let call = Call {
-            caller: Caller::Executor {
+        let call = DeliveryCall {
+            caller: DeliveryCaller::Executor {
                 node: self.node,
                 cluster: &cluster.to_string(),
             },
@@ -72,14 +81,14 @@ fn delivered<'a>(
     cluster: ClusterId,
     operation: &'a Operation,
     trace: Option<&'a TraceContext>,
-) -> raftlog_delivery::Operation<'a> {
-    let fields = operation.attributes.as_ref().map(|attributes| Fields {
+) -> raftlog_delivery::OperationToDeliver<'a> {
+    let fields = operation.attributes.as_ref().map(|attributes| DeliveryMetadata {
         subject: attributes.envelope.subject(),
         time: raftlog_delivery::rfc3339(attributes.time.0),
         submitter: attributes.submitter.as_str(),
-        headers: Headers(attributes.envelope.headers().collect()),
+        headers: DeliveryHeaders(attributes.envelope.headers().collect()),
     });
-    raftlog_delivery::Operation {
+    raftlog_delivery::OperationToDeliver {
         key: format!("{cluster}/{}", operation.index.0),
         index: operation.index.0,
         term: operation.term.0,

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_application::attributes::Attributes;
-use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, Endpoint};
+use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, DeliveryEndpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{Operation, WhyRefused};
 use raftlog_time::Time;
@@ -90,7 +90,7 @@ impl CallingSetup {
 }
 
 /// Starts the task.
-pub(super) fn start(endpoint: impl Endpoint, link: Link, setup: CallingSetup) -> Calling {
+pub(super) fn start(endpoint: impl DeliveryEndpoint, link: Link, setup: CallingSetup) -> Calling {
     let (executor, calling) = CallingExecutor::new(endpoint, link, setup);
     tokio::spawn(executor.run());
     calling
@@ -128,7 +128,7 @@ enum Finished<E> {
     LookAhead(Vec<Operation>),
 }
 
-impl<E: Endpoint> CallingExecutor<E> {
+impl<E: DeliveryEndpoint> CallingExecutor<E> {
     pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> (Self, Calling) {
         let (calling, driver) = link::channels(setup.runs_max);
         let executor = Self {
@@ -378,7 +378,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             leader_term: epoch.leader_term,
             timeout: self.setup.config.attempt_timeout,
         };
-        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
+        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.new_instance());
         let abort = epoch.abort.clone();
         let metrics = self.setup.metrics.clone();
         self.tasks.spawn(async move {

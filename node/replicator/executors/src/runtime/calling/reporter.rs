@@ -103,7 +103,7 @@ impl Reporter {
 
     fn show_failure(&mut self, now: &Status<'_>, has_executed: bool) {
         let failure = now.failure.map(|failure| {
-            let kind = if failure.failed.kind.is_answered() {
+            let kind = if failure.failed.kind.has_response() {
                 ExecutorFailureKind::Failed
             } else {
                 ExecutorFailureKind::Unreachable
@@ -123,7 +123,7 @@ impl Reporter {
         let connected = !now.is_stopped
             && now
                 .failure
-                .is_none_or(|failure| failure.failed.kind.is_answered());
+                .is_none_or(|failure| failure.failed.kind.has_response());
         let has_changed = self.status.send_if_modified(|status| {
             let is_reached_again = has_executed && connected && !status.connected;
             let has_changed =
@@ -231,7 +231,7 @@ impl Reporter {
                 self.metrics.skipped.inc();
                 self.status.send_modify(|status| {
                     // An administrator's skip says nothing about the endpoint.
-                    status.connected = failed.kind.is_answered() || !self.skips;
+                    status.connected = failed.kind.has_response() || !self.skips;
                     status.failure = None;
                     status.stopped = false;
                     status.skipped_operations = status.skipped_operations.saturating_add(1);

@@ -1,6 +1,6 @@
 //! The order of the executor's messages to the driver.
 
-use raftlog_delivery::{Call, Failed};
+use raftlog_delivery::{DeliveryCall, DeliveryFailure};
 use raftlog_history::FetchError;
 use raftlog_proto::v1::ExecutorStatus;
 use tokio::sync::watch;
@@ -32,13 +32,13 @@ impl std::fmt::Display for Rejecting {
     }
 }
 
-impl Endpoint for Rejecting {
-    fn another(&self) -> Self {
+impl DeliveryEndpoint for Rejecting {
+    fn new_instance(&self) -> Self {
         Self
     }
 
-    async fn attempt(&mut self, _: &Call<'_>) -> AttemptOutcomes {
-        AttemptOutcomes::Whole(Err(Failed::never("400")))
+    async fn attempt(&mut self, _: &DeliveryCall<'_>) -> AttemptOutcomes {
+        AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")))
     }
 
     async fn end(&mut self) {}
@@ -83,7 +83,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {
         panic!("the operation is attempted");
     };
-    let answer = AttemptOutcomes::Whole(Err(Failed::never("400")));
+    let answer = AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
     let random = 1.0;
     executor.handle(Event::Answered { id, answer, random });
     // It gets room and is released at once.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use prometheus_client::registry::Registry;
-use raftlog_delivery::{ByLines, Http, PerOperation};
+use raftlog_delivery::{ExecLinesEndpoint, ExecPerOperationEndpoint, WebhookEndpoint};
 use raftlog_proto::QUERIES_MAX;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
@@ -100,7 +100,7 @@ impl Executor {
                 Task::None
             }
             ExecutorConfig::Http { url, http, calling } => Task::Calling(calling::start(
-                Http::new((**url).clone(), http)?,
+                WebhookEndpoint::new((**url).clone(), http)?,
                 link,
                 setup(*calling),
             )),
@@ -109,10 +109,14 @@ impl Executor {
                 command,
                 calling,
             } => Task::Calling(match mode {
-                ExecMode::Operation => {
-                    calling::start(PerOperation::new(command.clone()), link, setup(*calling))
+                ExecMode::Operation => calling::start(
+                    ExecPerOperationEndpoint::new(command.clone()),
+                    link,
+                    setup(*calling),
+                ),
+                ExecMode::Lines => {
+                    calling::start(ExecLinesEndpoint::new(command.clone()), link, setup(*calling))
                 }
-                ExecMode::Lines => calling::start(ByLines::new(command.clone()), link, setup(*calling)),
             }),
             ExecutorConfig::StateMachine { url } => {
                 let (task, machine) = StateMachine::new(

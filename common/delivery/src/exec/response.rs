@@ -1,4 +1,4 @@
-//! The only code that interprets the exit of a command and the answers of a process.
+//! The only code that interprets the exit of a command and the responses of a process.
 
 use std::fmt;
 
@@ -12,11 +12,11 @@ use serde::Deserialize;
 use serde::de::{self, Deserializer, Visitor};
 
 use super::guard::SIGNALLED;
-use crate::answer::{Executed, Failed, Outcome};
 use crate::endpoint::printable_line;
+use crate::outcome::{DeliveryFailure, DeliveryOutcome, DeliverySuccess};
 
 /// `EX_DATAERR` of `sysexits.h`: the operation itself is invalid.
-const NEVER: i32 = 65;
+const PERMANENT_FAILURE: i32 = 65;
 /// `EX_TEMPFAIL`: a command that gets the leader's term has seen a later leader.
 const FENCED: i32 = 75;
 /// The signals with which init systems and terminals stop all processes of a service.
@@ -26,12 +26,12 @@ const QUOTED_CHARS_MAX: usize = 100;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum CommandExit {
     Exit(i32),
     Signal(i32),
 }
 
-impl End {
+impl CommandExit {
     /// Whether one of the [`STOPPING`] signals has ended the guard, or the command as the guard or a shell reports it.
     pub(super) fn is_by_stopping_signal(self) -> bool {
         let mut signals = STOPPING.into_iter().map(Signal::as_raw);
@@ -39,7 +39,7 @@ impl End {
     }
 }
 
-impl fmt::Display for End {
+impl fmt::Display for CommandExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exit(code) => write!(f, "exit code {code}"),
@@ -50,20 +50,29 @@ impl fmt::Display for End {
 
 /// The outcome of a command. `error_line` is its last line on stderr, and `leader_term` is the term that it was given, if any. Only a
 /// command that was given a term can report a later leader.
-pub(super) fn of_command(end: End, stdout: Bytes, error_line: &str, leader_term: Option<u64>) -> Outcome {
+pub(super) fn of_command(
+    end: CommandExit,
+    stdout: Bytes,
+    error_line: &str,
+    leader_term: Option<u64>,
+) -> DeliveryOutcome {
     match end {
-        End::Exit(0) => Ok(Executed { result: Some(stdout) }),
-        End::Exit(NEVER) => Err(Failed::never(end.to_string()).quoting(error_line)),
-        End::Exit(FENCED) if leader_term.is_some() => {
-            Err(Failed::fenced(end.to_string()).quoting(error_line))
+        CommandExit::Exit(0) => Ok(DeliverySuccess { result: Some(stdout) }),
+        CommandExit::Exit(PERMANENT_FAILURE) => {
+            Err(DeliveryFailure::permanent(end.to_string()).quoting(error_line))
         }
-        End::Exit(_) | End::Signal(_) => Err(Failed::later(end.to_string()).quoting(error_line)),
+        CommandExit::Exit(FENCED) if leader_term.is_some() => {
+            Err(DeliveryFailure::fenced(end.to_string()).quoting(error_line))
+        }
+        CommandExit::Exit(_) | CommandExit::Signal(_) => {
+            Err(DeliveryFailure::transient(end.to_string()).quoting(error_line))
+        }
     }
 }
 
-/// A line that a process answers.
+/// The JSON line with which a process responds.
 #[derive(Debug, Deserialize)]
-struct Line {
+struct ExecResponse {
     index: u64,
     #[serde(default)]
     ok: bool,
@@ -71,7 +80,7 @@ struct Line {
     #[serde(default)]
     result: Option<String>,
     #[serde(default)]
-    error: Option<Text>,
+    error: Option<LossyString>,
     /// Whether to try again after an error.
     #[serde(default = "yes")]
     retry: bool,
@@ -82,23 +91,23 @@ struct Line {
 
 /// A string that need not be valid Unicode: the process may use another encoding, and a long text is cut anywhere.
 #[derive(Debug)]
-struct Text(Vec<u8>);
+struct LossyString(Vec<u8>);
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for LossyString {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OfBytes;
-        impl Visitor<'_> for OfBytes {
-            type Value = Text;
+        struct LossyStringVisitor;
+        impl Visitor<'_> for LossyStringVisitor {
+            type Value = LossyString;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string")
             }
 
-            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Text, E> {
-                Ok(Text(bytes.to_vec()))
+            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<LossyString, E> {
+                Ok(LossyString(bytes.to_vec()))
             }
         }
-        deserializer.deserialize_bytes(OfBytes)
+        deserializer.deserialize_bytes(LossyStringVisitor)
     }
 }
 
@@ -108,7 +117,7 @@ fn yes() -> bool {
 
 /// The outcome that a process's line reports for an operation; the error describes an invalid line.
 /// `leader_term` is as in [`of_command`].
-pub(super) fn of_line(line: &[u8], index: u64, leader_term: Option<u64>) -> anyhow::Result<Outcome> {
+pub(super) fn of_line(line: &[u8], index: u64, leader_term: Option<u64>) -> anyhow::Result<DeliveryOutcome> {
     let quoted = || {
         format!(
             "it answers '{}'",
@@ -118,29 +127,29 @@ pub(super) fn of_line(line: &[u8], index: u64, leader_term: Option<u64>) -> anyh
                 .collect::<String>()
         )
     };
-    let answer: Line = serde_json::from_slice(line)
+    let response: ExecResponse = serde_json::from_slice(line)
         .map_err(|error| anyhow!("{}, which is not the JSON of an answer: {error}", quoted()))?;
-    if answer.index != index {
+    if response.index != index {
         bail!("{}, where operation {index} is without an answer", quoted());
     }
-    match (answer.ok, answer.error) {
+    match (response.ok, response.error) {
         (true, None) => {
             let result = STANDARD
-                .decode(answer.result.unwrap_or_default())
+                .decode(response.result.unwrap_or_default())
                 .map_err(|error| anyhow!("{}, whose result is not base64: {error}", quoted()))?;
             let result = Bytes::from(result);
             let kept = result.len().min(RESULT_BYTES_MAX);
             let result = Some(result.slice(..kept));
-            Ok(Ok(Executed { result }))
+            Ok(Ok(DeliverySuccess { result }))
         }
-        (false, Some(Text(error))) => {
+        (false, Some(LossyString(error))) => {
             let error = printable_line(&error);
-            let failed = if answer.fenced && leader_term.is_some() {
-                Failed::fenced(error)
-            } else if answer.retry {
-                Failed::later(error)
+            let failed = if response.fenced && leader_term.is_some() {
+                DeliveryFailure::fenced(error)
+            } else if response.retry {
+                DeliveryFailure::transient(error)
             } else {
-                Failed::never(error)
+                DeliveryFailure::permanent(error)
             };
             Ok(Err(failed.summarized("it answers with an error")))
         }
@@ -156,30 +165,30 @@ mod tests {
     use super::*;
 
     const TERM: u64 = 3;
-    use crate::answer::Kind;
+    use crate::outcome::DeliveryFailureKind;
 
-    fn kind(outcome: &Outcome) -> &'static str {
+    fn kind(outcome: &DeliveryOutcome) -> &'static str {
         match outcome.as_ref().map_err(|failed| failed.kind) {
             Ok(_) => "executed",
-            Err(Kind::Later(_)) => "later",
-            Err(Kind::Never) => "never",
-            Err(Kind::Fenced) => "fenced",
-            Err(Kind::Unanswered) => "unanswered",
-            Err(Kind::Unsent) => "unsent",
+            Err(DeliveryFailureKind::Transient(_)) => "later",
+            Err(DeliveryFailureKind::Permanent) => "never",
+            Err(DeliveryFailureKind::Fenced) => "fenced",
+            Err(DeliveryFailureKind::NoResponse) => "unanswered",
+            Err(DeliveryFailureKind::Unsent) => "unsent",
         }
     }
 
     #[test]
     fn exit_code_and_signal_decide_the_outcome() {
         for (end, expected, detail) in [
-            (End::Exit(0), "executed", ""),
-            (End::Exit(65), "never", "exit code 65: no such thing"),
-            (End::Exit(1), "later", "exit code 1: no such thing"),
-            (End::Exit(64), "later", "exit code 64: no such thing"),
-            (End::Exit(66), "later", "exit code 66: no such thing"),
-            (End::Exit(255), "later", "exit code 255: no such thing"),
-            (End::Signal(9), "later", "signal 9: no such thing"),
-            (End::Signal(15), "later", "signal 15: no such thing"),
+            (CommandExit::Exit(0), "executed", ""),
+            (CommandExit::Exit(65), "never", "exit code 65: no such thing"),
+            (CommandExit::Exit(1), "later", "exit code 1: no such thing"),
+            (CommandExit::Exit(64), "later", "exit code 64: no such thing"),
+            (CommandExit::Exit(66), "later", "exit code 66: no such thing"),
+            (CommandExit::Exit(255), "later", "exit code 255: no such thing"),
+            (CommandExit::Signal(9), "later", "signal 9: no such thing"),
+            (CommandExit::Signal(15), "later", "signal 15: no such thing"),
         ] {
             let outcome = of_command(end, Bytes::from_static(b"out"), "no such thing", None);
             assert_eq!(kind(&outcome), expected, "{end:?}");
@@ -188,14 +197,14 @@ mod tests {
                 Err(failed) => assert_eq!(failed.why, detail),
             }
         }
-        let silent = of_command(End::Exit(2), Bytes::new(), "", None).unwrap_err();
+        let silent = of_command(CommandExit::Exit(2), Bytes::new(), "", None).unwrap_err();
         assert_eq!(silent.why, "exit code 2");
         for (code, leader_term, expected) in [
             (75, Some(TERM), "fenced"),
             (75, None, "later"),
             (1, Some(TERM), "later"),
         ] {
-            let outcome = of_command(End::Exit(code), Bytes::new(), "", leader_term);
+            let outcome = of_command(CommandExit::Exit(code), Bytes::new(), "", leader_term);
             assert_eq!(kind(&outcome), expected, "{code} {leader_term:?}");
         }
     }

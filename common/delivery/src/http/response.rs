@@ -5,7 +5,7 @@
 //! | 2xx | executed |
 //! | 401, 403, 404 | retried: a gateway or a token is being renewed |
 //! | 409 | retried: an earlier attempt is still running, as in the IETF draft for `Idempotency-Key` |
-//! | 407 | retried: the proxy has refused, not the endpoint |
+//! | 407 | retried: the proxy has rejected, not the endpoint |
 //! | 413 with `Retry-After` | retried: RFC 9110 defines that as temporary |
 //! | 421 | retried on a new connection, as after every failure |
 //! | 408, 425, 429, 503 | retried |
@@ -19,42 +19,49 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::answer::{Kind, RETRY_AFTER_MAX};
 use crate::endpoint::printable_line;
+use crate::outcome::{DeliveryFailureKind, RETRY_AFTER_MAX};
 
 /// The status and headers of a response that decide the outcome.
 #[derive(Debug, Clone)]
-pub(super) struct Head<'a> {
+pub(super) struct HttpResponseHead<'a> {
     pub(super) status: u16,
     pub(super) retry_after: Option<&'a str>,
     /// The target of a redirect, without secrets.
     pub(super) location: Option<String>,
 }
 
-/// The meaning of a response.
+/// The delivery outcome that a response implies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum HttpResponseOutcome {
     Executed,
     /// The operation is not executed. There is a message for the user where the response does not say what to do.
-    Failed(Kind, Option<String>),
+    Failed(DeliveryFailureKind, Option<String>),
 }
 
-impl Head<'_> {
+impl HttpResponseHead<'_> {
     /// The wait that `Retry-After` asks for.
-    pub(super) fn asked_wait(&self, now: SystemTime) -> Option<Duration> {
+    pub(super) fn requested_wait(&self, now: SystemTime) -> Option<Duration> {
         self.retry_after.and_then(|text| wait(text, now))
     }
 }
 
 /// Interprets a response. `leader_term` is the term that the request carried, if any.
-pub(super) fn meaning(head: Head<'_>, leader_term: Option<u64>, now: SystemTime) -> Meaning {
-    let retry_after = head.asked_wait(now);
-    let later = Meaning::Failed(Kind::Later(retry_after.unwrap_or_default()), None);
+pub(super) fn classify(
+    head: HttpResponseHead<'_>,
+    leader_term: Option<u64>,
+    now: SystemTime,
+) -> HttpResponseOutcome {
+    let retry_after = head.requested_wait(now);
+    let later = HttpResponseOutcome::Failed(
+        DeliveryFailureKind::Transient(retry_after.unwrap_or_default()),
+        None,
+    );
     match head.status {
-        200..=299 => Meaning::Executed,
+        200..=299 => HttpResponseOutcome::Executed,
         401 | 403 | 404 | 407 | 408 | 409 | 421 | 425 | 429 | 503 => later,
         413 if retry_after.is_some() => later,
-        412 if leader_term.is_some() => Meaning::Failed(Kind::Fenced, None),
+        412 if leader_term.is_some() => HttpResponseOutcome::Failed(DeliveryFailureKind::Fenced, None),
         300..=399 => {
             let to = head.location.map_or_else(String::new, |location| {
                 format!(" to {}", printable_line(location.as_bytes()))
@@ -62,14 +69,14 @@ pub(super) fn meaning(head: Head<'_>, leader_term: Option<u64>, now: SystemTime)
             let message = format!(
                 "it redirects{to}, which is not followed: give --http-url the address that executes operations"
             );
-            Meaning::Failed(Kind::Never, Some(message))
+            HttpResponseOutcome::Failed(DeliveryFailureKind::Permanent, Some(message))
         }
-        400..=499 => Meaning::Failed(Kind::Never, None),
-        _ => Meaning::Failed(Kind::Later(Duration::ZERO), None),
+        400..=499 => HttpResponseOutcome::Failed(DeliveryFailureKind::Permanent, None),
+        _ => HttpResponseOutcome::Failed(DeliveryFailureKind::Transient(Duration::ZERO), None),
     }
 }
 
-/// Whether a status speaks of the endpoint, its gateway or the credentials, whatever the operation is.
+/// Whether a status concerns the endpoint, its gateway or the credentials, regardless of the operation.
 pub(super) fn is_about_endpoint(status: u16) -> bool {
     matches!(status, 401 | 403 | 404 | 407 | 429 | 502..=504)
 }
@@ -94,8 +101,8 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777)
     }
 
-    fn head(status: u16, retry_after: Option<&str>) -> Head<'_> {
-        Head {
+    fn head(status: u16, retry_after: Option<&str>) -> HttpResponseHead<'_> {
+        HttpResponseHead {
             status,
             retry_after,
             location: None,
@@ -104,10 +111,13 @@ mod tests {
 
     #[test]
     fn the_status_decides_the_outcome() {
-        let later = Meaning::Failed(Kind::Later(Duration::ZERO), None);
-        let never = Meaning::Failed(Kind::Never, None);
+        let later = HttpResponseOutcome::Failed(DeliveryFailureKind::Transient(Duration::ZERO), None);
+        let never = HttpResponseOutcome::Failed(DeliveryFailureKind::Permanent, None);
         for (statuses, expected) in [
-            (&[200, 201, 202, 204, 206, 299][..], &Meaning::Executed),
+            (
+                &[200, 201, 202, 204, 206, 299][..],
+                &HttpResponseOutcome::Executed,
+            ),
             (
                 &[
                     401, 403, 404, 407, 408, 409, 421, 425, 429, 500, 501, 502, 503, 504, 599,
@@ -118,7 +128,7 @@ mod tests {
             (&[100, 101, 199, 600, 999], &later),
         ] {
             for &status in statuses {
-                assert_eq!(&meaning(head(status, None), None, now()), expected, "{status}");
+                assert_eq!(&classify(head(status, None), None, now()), expected, "{status}");
             }
         }
     }
@@ -128,29 +138,38 @@ mod tests {
         let statuses: Vec<u16> = (100..=999).filter(|status| is_about_endpoint(*status)).collect();
         assert_eq!(statuses, [401, 403, 404, 407, 429, 502, 503, 504]);
         for status in statuses {
-            let found = meaning(head(status, None), None, now());
-            assert!(matches!(found, Meaning::Failed(Kind::Later(_), _)), "{status}");
+            let found = classify(head(status, None), None, now());
+            assert!(
+                matches!(
+                    found,
+                    HttpResponseOutcome::Failed(DeliveryFailureKind::Transient(_), _)
+                ),
+                "{status}"
+            );
         }
     }
 
     #[test]
     fn status_412_is_retried_only_with_a_leader_term() {
-        for (leader_term, kind) in [(Some(3), Kind::Fenced), (None, Kind::Never)] {
-            let expected = Meaning::Failed(kind, None);
-            assert_eq!(meaning(head(412, None), leader_term, now()), expected);
+        for (leader_term, kind) in [
+            (Some(3), DeliveryFailureKind::Fenced),
+            (None, DeliveryFailureKind::Permanent),
+        ] {
+            let expected = HttpResponseOutcome::Failed(kind, None);
+            assert_eq!(classify(head(412, None), leader_term, now()), expected);
         }
     }
 
     #[test]
     fn status_413_is_retried_only_with_a_valid_retry_after() {
         for (text, kind) in [
-            ("0", Kind::Later(Duration::ZERO)),
-            ("7", Kind::Later(Duration::from_secs(7))),
-            ("soon", Kind::Never),
+            ("0", DeliveryFailureKind::Transient(Duration::ZERO)),
+            ("7", DeliveryFailureKind::Transient(Duration::from_secs(7))),
+            ("soon", DeliveryFailureKind::Permanent),
         ] {
             assert_eq!(
-                meaning(head(413, Some(text)), None, now()),
-                Meaning::Failed(kind, None)
+                classify(head(413, Some(text)), None, now()),
+                HttpResponseOutcome::Failed(kind, None)
             );
         }
     }
@@ -159,11 +178,13 @@ mod tests {
     fn a_redirect_names_the_flag_to_change() {
         for location in [None, Some("https://other/")] {
             for status in [300, 301, 302, 303, 304, 307, 308] {
-                let head = Head {
+                let head = HttpResponseHead {
                     location: location.map(str::to_owned),
                     ..head(status, Some("9"))
                 };
-                let Meaning::Failed(Kind::Never, Some(message)) = meaning(head, None, now()) else {
+                let HttpResponseOutcome::Failed(DeliveryFailureKind::Permanent, Some(message)) =
+                    classify(head, None, now())
+                else {
                     panic!("{status}");
                 };
                 assert!(
@@ -191,10 +212,10 @@ mod tests {
         ] {
             for (status, heeded) in [(404, true), (409, true), (429, true), (503, true), (500, false)] {
                 let retry_after = Duration::from_secs(if heeded { expected } else { 0 });
-                let found = meaning(head(status, Some(text)), None, now());
+                let found = classify(head(status, Some(text)), None, now());
                 assert_eq!(
                     found,
-                    Meaning::Failed(Kind::Later(retry_after), None),
+                    HttpResponseOutcome::Failed(DeliveryFailureKind::Transient(retry_after), None),
                     "{status} {text:?}"
                 );
             }

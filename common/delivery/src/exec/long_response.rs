@@ -1,22 +1,22 @@
-//! Reads the answer of a process, whatever its length, in bounded memory. The operation is executed by then, so an
-//! answer that is too long must not lead to another attempt.
+//! Reads the response of a process, whatever its length, in bounded memory. The operation is executed by then, so a response that is too
+//! long must not lead to another attempt.
 //!
-//! A long answer is abridged while it is read: a string keeps as much as a result can use, and a nested array or
-//! object, which no field of an answer has, becomes empty.
+//! A long response is abridged while it is read: a string keeps as much as a result can use, and a nested array or object, which no field
+//! of a response has, becomes empty.
 
 use raftlog_proto::RESULT_BYTES_MAX;
 use tokio::io::AsyncBufRead;
 
 use super::output;
 
-/// The longest answer that is kept as it is, and the most that is kept of a longer answer.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of a response that is kept unchanged, and of the abridged form of a longer one.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Characters of the longest result in base64.
 const STRING_CHARS_MAX: usize = crate::operation::base64_chars(RESULT_BYTES_MAX);
 
-/// A line that a process answers.
+/// An unparsed response line of a process.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum AnswerLine {
+pub(super) enum RawResponseLine {
     /// The line, or an abridged form of it.
     Readable(Vec<u8>),
     /// An object with so many fields that even its abridged form is too long.
@@ -24,34 +24,34 @@ pub(super) enum AnswerLine {
 }
 
 /// The next line, or the last line without a newline; `None` at the end.
-pub(super) async fn next_answer(from: &mut (impl AsyncBufRead + Unpin)) -> Option<AnswerLine> {
+pub(super) async fn next_response(from: &mut (impl AsyncBufRead + Unpin)) -> Option<RawResponseLine> {
     let mut line = Vec::new();
     let mut abridged = None;
     let has_line = output::next_line(from, |part| {
         let abridged = match &mut abridged {
             Some(abridged) => abridged,
-            None if line.len() + part.len() <= ANSWER_BYTES_MAX => return line.extend_from_slice(part),
-            none => none.insert(Abridged::of(&std::mem::take(&mut line))),
+            None if line.len() + part.len() <= RESPONSE_BYTES_MAX => return line.extend_from_slice(part),
+            none => none.insert(AbridgedJson::of(&std::mem::take(&mut line))),
         };
         abridged.extend(part);
     });
     if !has_line.await {
         return None;
     }
-    let Some(Abridged { kept, .. }) = abridged else {
-        return Some(AnswerLine::Readable(line));
+    let Some(AbridgedJson { kept, .. }) = abridged else {
+        return Some(RawResponseLine::Readable(line));
     };
-    let is_too_long = kept.len() == ANSWER_BYTES_MAX && kept.starts_with(b"{");
+    let is_too_long = kept.len() == RESPONSE_BYTES_MAX && kept.starts_with(b"{");
     Some(if is_too_long {
-        AnswerLine::TooLong
+        RawResponseLine::TooLong
     } else {
-        AnswerLine::Readable(kept)
+        RawResponseLine::Readable(kept)
     })
 }
 
 /// The abridged form of a JSON object, made from its beginning up to here.
 #[derive(Debug, Default)]
-struct Abridged {
+struct AbridgedJson {
     kept: Vec<u8>,
     /// Objects and arrays that are open.
     depth: usize,
@@ -62,7 +62,7 @@ struct Abridged {
     escaped: u8,
 }
 
-impl Abridged {
+impl AbridgedJson {
     fn of(beginning: &[u8]) -> Self {
         let mut abridged = Self::default();
         abridged.extend(beginning);
@@ -71,7 +71,7 @@ impl Abridged {
 
     fn extend(&mut self, part: &[u8]) {
         for byte in part {
-            if self.keeps(*byte) && self.kept.len() < ANSWER_BYTES_MAX {
+            if self.keeps(*byte) && self.kept.len() < RESPONSE_BYTES_MAX {
                 self.kept.push(*byte);
             }
         }
@@ -113,10 +113,10 @@ mod tests {
 
     use super::*;
 
-    async fn read(text: &str) -> Vec<AnswerLine> {
+    async fn read(text: &str) -> Vec<RawResponseLine> {
         let mut from = text.as_bytes();
         let mut lines = Vec::new();
-        while let Some(line) = next_answer(&mut from).await {
+        while let Some(line) = next_response(&mut from).await {
             lines.push(line);
         }
         lines
@@ -124,17 +124,17 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_up_to_the_limit_is_kept_as_it_is() {
-        let longest = "[".repeat(ANSWER_BYTES_MAX);
+        let longest = "[".repeat(RESPONSE_BYTES_MAX);
         let lines = read(&format!("\n{longest}\nlast")).await;
-        let expected = ["", &longest, "last"].map(|line| AnswerLine::Readable(line.into()));
+        let expected = ["", &longest, "last"].map(|line| RawResponseLine::Readable(line.into()));
         assert!(lines == expected);
     }
 
     #[tokio::test]
     async fn a_longer_answer_keeps_its_fields_in_any_order() {
-        let long = "A".repeat(2 * ANSWER_BYTES_MAX);
+        let long = "A".repeat(2 * RESPONSE_BYTES_MAX);
         let kept = &long[..STRING_CHARS_MAX];
-        let nested: Vec<Value> = (0..ANSWER_BYTES_MAX / 8)
+        let nested: Vec<Value> = (0..RESPONSE_BYTES_MAX / 8)
             .map(|_| json!([{"]": "}\"["}]))
             .collect();
         let nested = Value::from(nested);
@@ -149,16 +149,19 @@ mod tests {
             ),
             // An escape sequence is one character, and is not cut.
             (
-                format!(r#"{{"a":"{}","b":"\\"}}"#, r"\/".repeat(ANSWER_BYTES_MAX / 2)),
+                format!(r#"{{"a":"{}","b":"\\"}}"#, r"\/".repeat(RESPONSE_BYTES_MAX / 2)),
                 json!({"a": "/".repeat(STRING_CHARS_MAX), "b": "\\"}),
             ),
             (
-                format!(r#"{{"a":"{}","b":"\""}}"#, r"\u00e9".repeat(ANSWER_BYTES_MAX / 4)),
+                format!(
+                    r#"{{"a":"{}","b":"\""}}"#,
+                    r"\u00e9".repeat(RESPONSE_BYTES_MAX / 4)
+                ),
                 json!({"a": "é".repeat(STRING_CHARS_MAX), "b": "\""}),
             ),
         ] {
             let lines = read(&format!("{line}\nnext")).await;
-            let [AnswerLine::Readable(found), AnswerLine::Readable(next)] = &lines[..] else {
+            let [RawResponseLine::Readable(found), RawResponseLine::Readable(next)] = &lines[..] else {
                 panic!("{} lines", lines.len())
             };
             let found: Value = serde_json::from_slice(found).unwrap();
@@ -168,13 +171,20 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_with_too_many_fields_is_too_long() {
-        let lines = read(&format!("{{{}}}\nnext", r#""a":1,"#.repeat(ANSWER_BYTES_MAX / 4))).await;
+        let lines = read(&format!(
+            "{{{}}}\nnext",
+            r#""a":1,"#.repeat(RESPONSE_BYTES_MAX / 4)
+        ))
+        .await;
         assert_eq!(
             lines,
-            [AnswerLine::TooLong, AnswerLine::Readable(b"next".to_vec())]
+            [
+                RawResponseLine::TooLong,
+                RawResponseLine::Readable(b"next".to_vec())
+            ]
         );
-        // This is no answer at all.
-        let lines = read(&"x".repeat(2 * ANSWER_BYTES_MAX)).await;
-        assert!(matches!(&lines[..], [AnswerLine::Readable(_)]));
+        // This is no response at all.
+        let lines = read(&"x".repeat(2 * RESPONSE_BYTES_MAX)).await;
+        assert!(matches!(&lines[..], [RawResponseLine::Readable(_)]));
     }
 }

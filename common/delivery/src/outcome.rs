@@ -8,20 +8,20 @@ use bytes::Bytes;
 pub const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
 
 /// The result of an attempt.
-pub type Outcome = Result<Executed, Failed>;
+pub type DeliveryOutcome = Result<DeliverySuccess, DeliveryFailure>;
 
 /// The result of an attempt at one or more operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttemptOutcomes {
     /// All operations have this outcome. A result counts only if there is a single operation.
-    Whole(Outcome),
+    Whole(DeliveryOutcome),
     /// The outcomes of the first operations, and of at least one. The others were not attempted.
-    Each(Vec<Outcome>),
+    Each(Vec<DeliveryOutcome>),
 }
 
 impl AttemptOutcomes {
     /// The outcome of the operation at this position; `None` if it was not attempted.
-    pub fn of(&self, position: usize) -> Option<&Outcome> {
+    pub fn of(&self, position: usize) -> Option<&DeliveryOutcome> {
         match self {
             Self::Whole(outcome) => Some(outcome),
             Self::Each(outcomes) => outcomes.get(position),
@@ -39,18 +39,18 @@ impl AttemptOutcomes {
 
 /// The operation is executed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Executed {
+pub struct DeliverySuccess {
     /// Absent where it is not known.
     pub result: Option<Bytes>,
 }
 
 /// The operation is not executed, as far as is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failed {
+pub struct DeliveryFailure {
     /// The reason of the failure in one line, for users.
     pub why: String,
     /// Whether another attempt can succeed.
-    pub kind: Kind,
+    pub kind: DeliveryFailureKind,
     /// Present where `why` quotes the endpoint or command, which may repeat subjects and data.
     summary: Option<String>,
     is_about_endpoint: bool,
@@ -59,79 +59,79 @@ pub struct Failed {
 
 /// Whether another attempt can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum DeliveryFailureKind {
     /// The attempt was not made, because local configuration is missing or invalid: the operation is tried again
     /// until that is fixed.
     Unsent,
-    /// No endpoint or command has answered; another attempt may succeed.
-    Unanswered,
+    /// No endpoint or command has responded; another attempt may succeed.
+    NoResponse,
     /// Another attempt may succeed, after this time at the earliest.
-    Later(Duration),
-    /// The endpoint has seen a later leader than this replicator's node: that leader's replicator has to
-    /// execute the operation or give it up.
+    Transient(Duration),
+    /// The endpoint has seen a later leader than this replicator's node: that leader's replicator has to execute the operation or fail it
+    /// permanently.
     Fenced,
     /// Every further attempt would fail in the same way.
-    Never,
+    Permanent,
 }
 
-impl Kind {
+impl DeliveryFailureKind {
     /// Whether the attempt counts towards the limit.
     pub fn is_counted(self) -> bool {
         !matches!(self, Self::Unsent | Self::Fenced)
     }
 
-    /// Whether an endpoint or command has answered.
-    pub fn is_answered(self) -> bool {
-        !matches!(self, Self::Unsent | Self::Unanswered)
+    /// Whether an endpoint or command has responded.
+    pub fn has_response(self) -> bool {
+        !matches!(self, Self::Unsent | Self::NoResponse)
     }
 
     /// The wait that the endpoint has asked for, up to its limit.
     pub fn retry_after(self) -> Duration {
         match self {
-            Self::Later(retry_after) => retry_after.min(RETRY_AFTER_MAX),
+            Self::Transient(retry_after) => retry_after.min(RETRY_AFTER_MAX),
             _ => Duration::ZERO,
         }
     }
 }
 
-impl Failed {
-    /// `why` must not quote the endpoint or command: see [`Failed::quoting`].
-    pub fn new(kind: Kind, why: impl Into<String>) -> Self {
+impl DeliveryFailure {
+    /// `why` must not quote the endpoint or command: see [`DeliveryFailure::quoting`].
+    pub fn new(kind: DeliveryFailureKind, why: impl Into<String>) -> Self {
         Self {
             why: why.into(),
             kind,
             summary: None,
-            is_about_endpoint: !kind.is_answered(),
+            is_about_endpoint: !kind.has_response(),
             is_interrupted: false,
         }
     }
 
     /// Local configuration is missing or invalid.
     pub fn unsent(why: impl Into<String>) -> Self {
-        Self::new(Kind::Unsent, why)
+        Self::new(DeliveryFailureKind::Unsent, why)
     }
 
-    /// No endpoint or command has answered.
-    pub fn unanswered(why: impl Into<String>) -> Self {
-        Self::new(Kind::Unanswered, why)
+    /// No endpoint or command has responded.
+    pub fn no_response(why: impl Into<String>) -> Self {
+        Self::new(DeliveryFailureKind::NoResponse, why)
     }
 
     /// Another attempt may succeed.
-    pub fn later(why: impl Into<String>) -> Self {
-        Self::new(Kind::Later(Duration::ZERO), why)
+    pub fn transient(why: impl Into<String>) -> Self {
+        Self::new(DeliveryFailureKind::Transient(Duration::ZERO), why)
     }
 
     /// The endpoint has seen a later leader.
     pub fn fenced(why: impl Into<String>) -> Self {
-        Self::new(Kind::Fenced, why)
+        Self::new(DeliveryFailureKind::Fenced, why)
     }
 
     /// No further attempt can succeed.
-    pub fn never(why: impl Into<String>) -> Self {
-        Self::new(Kind::Never, why)
+    pub fn permanent(why: impl Into<String>) -> Self {
+        Self::new(DeliveryFailureKind::Permanent, why)
     }
 
-    /// Adds what the endpoint or command has said, if anything, and keeps it out of the status.
+    /// Appends the output of the endpoint or command, if any, and keeps it out of the status.
     #[must_use]
     pub fn quoting(mut self, quote: &str) -> Self {
         if !quote.is_empty() {
@@ -148,7 +148,7 @@ impl Failed {
         self
     }
 
-    /// Marks the failure as one of the endpoint or command: see [`Failed::is_about_endpoint`].
+    /// Marks the failure as one of the endpoint or command: see [`DeliveryFailure::is_about_endpoint`].
     #[must_use]
     pub(crate) fn about_endpoint(mut self) -> Self {
         self.is_about_endpoint = true;
@@ -160,7 +160,7 @@ impl Failed {
         self.is_about_endpoint
     }
 
-    /// Marks the failure as the effect of a signal: see [`Failed::is_interrupted`].
+    /// Marks the failure as the effect of a signal: see [`DeliveryFailure::is_interrupted`].
     #[must_use]
     pub(crate) fn interrupted(mut self) -> Self {
         self.is_interrupted = true;
@@ -172,7 +172,7 @@ impl Failed {
         self.is_interrupted
     }
 
-    /// `why`, without what the endpoint or command has said.
+    /// `why`, without the output of the endpoint or command.
     pub fn unquoted(&self) -> &str {
         self.summary.as_ref().unwrap_or(&self.why)
     }
