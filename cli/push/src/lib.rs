@@ -16,7 +16,7 @@ use std::time::Duration;
 use raftlog_client::consumer::{Consumer, DeclareConsumerRequest, Worker};
 use raftlog_client::{Client, Error};
 use raftlog_delivery::DeliveryEndpoint;
-use raftlog_health::DeliverReason;
+use raftlog_health::DeliverProblemKind;
 use tokio::time::sleep;
 
 use circuit_breaker::{CircuitBreaker, QueueBackoffRange};
@@ -81,7 +81,7 @@ pub async fn run(
 
 /// Whether an error is transient, so that [`run`] should be called again.
 pub fn is_temporary(error: &Error) -> bool {
-    monitor::reason_of(error) == DeliverReason::Unreachable
+    monitor::reason_of(error) == DeliverProblemKind::Unreachable
 }
 
 /// Declares the consumer, and tries again for as long as the cluster is unreachable. This declaration names no worker, so its update

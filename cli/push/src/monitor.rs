@@ -9,7 +9,7 @@ use raftlog_client::Error;
 use raftlog_client::consumer::Consumer;
 use raftlog_delivery::{DeliveryFailure, rfc3339};
 use raftlog_health::{
-    ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus, EndpointState, ObservedConsumer,
+    DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState, ObservedConsumer,
 };
 use raftlog_proto::reason;
 use raftlog_telemetry::http::{Probe, ProbeResult};
@@ -49,7 +49,7 @@ impl PushWorkerMonitor {
         let status = DeliverStatus {
             consumer: consumer.to_owned(),
             problem: Some(DeliverProblem {
-                reason: DeliverReason::Connecting,
+                reason: DeliverProblemKind::Connecting,
                 message: "the cluster has not answered yet".to_owned(),
             }),
             ..DeliverStatus::default()
@@ -79,7 +79,7 @@ impl PushWorkerMonitor {
     }
 
     /// The worker cannot work, and will try again. The log gets a line only for a new reason.
-    pub fn report_problem(&self, reason: DeliverReason, message: String) {
+    pub fn report_problem(&self, reason: DeliverProblemKind, message: String) {
         let status = &mut self.state().status;
         if status.problem.as_ref().is_none_or(|known| known.reason != reason) {
             warn!("{message}; trying again");
@@ -115,7 +115,7 @@ impl PushWorkerMonitor {
             let name = &status.consumer;
             warn!("the consumer is stalled with {stall}: see `raftctl consumer show {name}`");
         }
-        status.figures = Some(ConsumerFigures {
+        status.figures = Some(DeliverConsumerStats {
             position: own.position,
             pending: own.pending,
             pending_unparked: own.pending_unparked,
@@ -203,21 +203,21 @@ impl Probe for PushWorkerMonitor {
 }
 
 /// The reason that the status gives for an error. `UnreachablePeer` stands for every transient failure.
-pub(crate) fn reason_of(error: &Error) -> DeliverReason {
+pub(crate) fn reason_of(error: &Error) -> DeliverProblemKind {
     match error {
-        Error::Invalid(_) => DeliverReason::InvalidSettings,
-        Error::NoLeader(_) | Error::Unknown { .. } | Error::Failed(_) => DeliverReason::Unreachable,
-        Error::NoLongerHeld { .. } => DeliverReason::OutOfRange,
-        Error::OtherPast(_) => DeliverReason::Refused,
+        Error::Invalid(_) => DeliverProblemKind::InvalidSettings,
+        Error::NoLeader(_) | Error::Unknown { .. } | Error::Failed(_) => DeliverProblemKind::Unreachable,
+        Error::NoLongerHeld { .. } => DeliverProblemKind::OutOfRange,
+        Error::OtherPast(_) => DeliverProblemKind::Refused,
         Error::Refused { reason, .. } => match reason.as_str() {
-            reason::BACKPRESSURE | reason::DISK_FULL => DeliverReason::Unreachable,
-            reason::UNAUTHENTICATED => DeliverReason::Unauthenticated,
-            reason::FORBIDDEN => DeliverReason::Forbidden,
-            reason::CONSUMER_DIFFERS => DeliverReason::ConsumerDiffers,
-            reason::TOO_MANY_CONSUMERS => DeliverReason::TooManyConsumers,
-            reason::FEATURE_UNAVAILABLE => DeliverReason::FeatureUnavailable,
-            reason::OUT_OF_RANGE => DeliverReason::OutOfRange,
-            _ => DeliverReason::Refused,
+            reason::BACKPRESSURE | reason::DISK_FULL => DeliverProblemKind::Unreachable,
+            reason::UNAUTHENTICATED => DeliverProblemKind::Unauthenticated,
+            reason::FORBIDDEN => DeliverProblemKind::Forbidden,
+            reason::CONSUMER_DIFFERS => DeliverProblemKind::ConsumerDiffers,
+            reason::TOO_MANY_CONSUMERS => DeliverProblemKind::TooManyConsumers,
+            reason::FEATURE_UNAVAILABLE => DeliverProblemKind::FeatureUnavailable,
+            reason::OUT_OF_RANGE => DeliverProblemKind::OutOfRange,
+            _ => DeliverProblemKind::Refused,
         },
     }
 }
@@ -248,7 +248,7 @@ mod tests {
         let read: DeliverStatus = serde_json::from_value(json).unwrap();
         assert_eq!(
             (read.problem.unwrap().reason, read.endpoint),
-            (DeliverReason::Refused, EndpointState::Unknown)
+            (DeliverProblemKind::Refused, EndpointState::Unknown)
         );
     }
 }

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use raftlog_health::Advice;
+use raftlog_health::DeploymentAdvice;
 use raftlog_net::address::raft_cluster;
 
 /// The advice in findings.
-pub(crate) const IN_FINDINGS: Advice = Advice {
-    without_answer: demo,
-    of_the_operator,
+pub(crate) const IN_FINDINGS: DeploymentAdvice = DeploymentAdvice {
+    when_unreachable: demo,
+    when_operator_managed,
 };
 
 /// The hint at `raftctl demo`, as the end of a sentence. It is empty unless all endpoints are on this host, where a demo would listen.
@@ -25,7 +25,7 @@ pub(crate) fn demo(endpoints: &[&str]) -> &'static str {
 }
 
 /// The advice for a node that is no member, if it is a pod of the operator. Nobody else should change the members of such a cluster.
-pub(crate) fn of_the_operator(address: &str) -> Option<String> {
+pub(crate) fn when_operator_managed(address: &str) -> Option<String> {
     let name = raft_cluster(address)?;
     Some(format!(
         "the operator adds and removes members: `kubectl describe raft {name}` shows its progress"
@@ -34,7 +34,7 @@ pub(crate) fn of_the_operator(address: &str) -> Option<String> {
 
 /// The steps after the restore of the node with that address. `by_hand` are those without an operator.
 pub(crate) fn after_restore(address: &str, by_hand: String) -> String {
-    of_the_operator(address).map_or(by_hand, |advice| format!("Once it runs, {advice}."))
+    when_operator_managed(address).map_or(by_hand, |advice| format!("Once it runs, {advice}."))
 }
 
 #[cfg(test)]

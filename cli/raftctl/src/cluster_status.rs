@@ -9,7 +9,7 @@ use raftlog_client::{
     Client, Endpoint,
     probe::{Cause, ProbeError},
 };
-use raftlog_health::{NoStatus, Observation, Silence};
+use raftlog_health::{NodeObservation, StatusFetchError, UnreachableReason};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use crate::common::EndpointOrigin;
@@ -17,22 +17,26 @@ use crate::common::EndpointOrigin;
 /// The feature level with subjects and `Append`. Nodes that support it also serve the logs of their replicators.
 pub(crate) const EVENT_STORE_LEVEL: u32 = 3;
 
-fn no_status(error: ProbeError) -> NoStatus {
+fn no_status(error: ProbeError) -> StatusFetchError {
     let kind = match error.cause {
-        Cause::Refused => Silence::Refused,
-        Cause::TimedOut => Silence::TimedOut,
-        Cause::Untrusted => Silence::Untrusted,
-        _ => Silence::Failed,
+        Cause::Refused => UnreachableReason::ConnectionRefused,
+        Cause::TimedOut => UnreachableReason::TimedOut,
+        Cause::Untrusted => UnreachableReason::Untrusted,
+        _ => UnreachableReason::Failed,
     };
-    NoStatus::new(kind, error.message)
+    StatusFetchError::new(kind, error.message)
 }
 
 /// An endpoint that was asked, and its status or the reason why it gave none.
-type EndpointStatus = (Endpoint, Result<NodeStatus, NoStatus>);
+type EndpointStatus = (Endpoint, Result<NodeStatus, StatusFetchError>);
 
 /// Requests the status of all endpoints, and then of the members that they list. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
-pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: EndpointOrigin) -> Vec<Observation> {
+pub(crate) async fn fetch(
+    client: &Client,
+    timeout: Duration,
+    origin: EndpointOrigin,
+) -> Vec<NodeObservation> {
     let mut responses = request(client, client.endpoints(), timeout).await;
     let others = other_members(&responses);
     if origin != EndpointOrigin::Chosen && has_cluster(&responses) {
@@ -62,7 +66,10 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: EndpointOr
         let silent = |endpoint| {
             (
                 endpoint,
-                Err(NoStatus::new(Silence::Pod, "its pod does not answer")),
+                Err(StatusFetchError::new(
+                    UnreachableReason::NoPortForward,
+                    "its pod does not answer",
+                )),
             )
         };
         endpoints.map(silent).collect()
@@ -85,11 +92,11 @@ pub(crate) async fn fetch_distinct(
     client: &Client,
     timeout: Duration,
     origin: EndpointOrigin,
-) -> Vec<Observation> {
+) -> Vec<NodeObservation> {
     distinct(fetch(client, timeout, origin).await)
 }
 
-pub(crate) fn distinct(mut nodes: Vec<Observation>) -> Vec<Observation> {
+pub(crate) fn distinct(mut nodes: Vec<NodeObservation>) -> Vec<NodeObservation> {
     let mut seen = BTreeSet::new();
     nodes.retain(|node| {
         let view = node.status.as_ref();
@@ -99,7 +106,7 @@ pub(crate) fn distinct(mut nodes: Vec<Observation>) -> Vec<Observation> {
 }
 
 /// Requests the status of all endpoints.
-pub(crate) async fn fetch_given(client: &Client, timeout: Duration) -> Vec<Observation> {
+pub(crate) async fn fetch_given(client: &Client, timeout: Duration) -> Vec<NodeObservation> {
     let responses = request(client, client.endpoints(), timeout).await;
     responses.into_iter().map(observation).collect()
 }
@@ -168,19 +175,19 @@ fn other_members(responses: &[EndpointStatus]) -> Vec<Member> {
 }
 
 /// The view of an endpoint. If it does not respond, the other members may know its node number.
-fn given_view(response: EndpointStatus, silent: &[Member]) -> Observation {
+fn given_view(response: EndpointStatus, silent: &[Member]) -> NodeObservation {
     let (endpoint, status) = &response;
     let member = silent
         .iter()
         .find(|member| status.is_err() && member.client_address == endpoint.as_str());
-    Observation {
+    NodeObservation {
         unreachable_node: member.map(|member| member.node),
         ..observation(response)
     }
 }
 
 /// The view of a member that another member lists. Seen from here, its address may lead to another process, or nowhere.
-fn found_view((endpoint, status): EndpointStatus, member: &Member) -> Observation {
+fn found_view((endpoint, status): EndpointStatus, member: &Member) -> NodeObservation {
     let status = status.and_then(|status| {
         let has_lost_data = status.cluster_id == 0
             && status.node == member.node
@@ -188,33 +195,33 @@ fn found_view((endpoint, status): EndpointStatus, member: &Member) -> Observatio
         if status.member_id == member.member_id || has_lost_data {
             Ok(status)
         } else {
-            Err(NoStatus::new(
-                Silence::OtherNode,
+            Err(StatusFetchError::new(
+                UnreachableReason::OtherNode,
                 "another node answers at this address",
             ))
         }
     });
-    let view = Observation {
-        is_found: true,
+    let view = NodeObservation {
+        is_discovered: true,
         ..observation((endpoint, status))
     };
     if view.status.is_some() {
         return view;
     }
-    Observation {
+    NodeObservation {
         unreachable_node: Some(member.node),
         unreachable_member: Some(member.clone()),
         ..view
     }
 }
 
-fn observation((endpoint, status): EndpointStatus) -> Observation {
+fn observation((endpoint, status): EndpointStatus) -> NodeObservation {
     match status {
-        Ok(status) => Observation::answered(endpoint.to_string(), status),
-        Err(error) => Observation {
+        Ok(status) => NodeObservation::responded(endpoint.to_string(), status),
+        Err(error) => NodeObservation {
             endpoint: endpoint.to_string(),
             unreachable: Some(error),
-            ..Observation::default()
+            ..NodeObservation::default()
         },
     }
 }
@@ -249,7 +256,7 @@ mod tests {
         let rejected = || {
             (
                 Endpoint::parse("b:1").unwrap(),
-                Err(NoStatus::new(Silence::Failed, "no")),
+                Err(StatusFetchError::new(UnreachableReason::Failed, "no")),
             )
         };
         for (responses, expected) in [

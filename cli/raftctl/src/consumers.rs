@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_client::{Client, Endpoint, Error, Options};
-use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Problem, Situation};
+use raftlog_health::{ClusterHealth, ConsumersView, FindingKind, NodeObservation, ObservedConsumer};
 use raftlog_http_api::{ConsumerJson, QueueJson};
 use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
@@ -25,11 +25,11 @@ pub(crate) enum ConsumerSelection<'a> {
 /// The consumers of the cluster with these nodes.
 pub(crate) async fn check(
     common: &CommandContext,
-    nodes: &[Observation],
+    nodes: &[NodeObservation],
     wanted: ConsumerSelection<'_>,
     timeout: Duration,
 ) -> ConsumersView {
-    match ConsumersView::without_asking(&Situation::new(nodes)) {
+    match ConsumersView::from_statuses(&ClusterHealth::new(nodes)) {
         Some(known) => known,
         // A rejected call would be a line in the audit log.
         None if common.lacks_read => ConsumersView::Unchecked(
@@ -44,21 +44,21 @@ pub(crate) async fn check(
 /// Sends the request through the nodes that have responded, the leader first: a node that hangs would use up the timeout.
 pub(crate) async fn fetch(
     common: &CommandContext,
-    nodes: &[Observation],
+    nodes: &[NodeObservation],
     wanted: ConsumerSelection<'_>,
     timeout: Duration,
 ) -> Result<ConsumersView, Error> {
-    let health = Situation::new(nodes);
-    let is_member = |node: &&Observation| {
+    let health = ClusterHealth::new(nodes);
+    let is_member = |node: &&NodeObservation| {
         node.status
             .as_ref()
             .is_some_and(|view| health.members.contains(&view))
     };
-    let mut answering: Vec<&Observation> = nodes.iter().filter(is_member).collect();
+    let mut answering: Vec<&NodeObservation> = nodes.iter().filter(is_member).collect();
     answering.sort_by_key(|node| node.number() != health.leader);
     let endpoints = answering
         .iter()
-        .filter_map(|node| Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok());
+        .filter_map(|node| Endpoint::parse(node.relayed_by.as_ref().unwrap_or(&node.endpoint)).ok());
     let options = Options {
         timeout,
         ..Options::default()
@@ -142,7 +142,7 @@ struct ConsumerHealthReport<'a> {
     /// The oldest.
     parked_queues: Vec<QueueJson<'a>>,
     /// The kinds of the findings about it.
-    problems: Vec<Problem>,
+    problems: Vec<FindingKind>,
 }
 
 impl<'a> ConsumerHealthReport<'a> {

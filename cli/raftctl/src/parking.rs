@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raftlog_client::{Client, Error, Options};
-use raftlog_health::{Situation, member, words};
+use raftlog_health::{ClusterHealth, member, words};
 use raftlog_proto::{
     reason,
     v1::{
@@ -140,7 +140,7 @@ impl TargetReplicators {
         crate::listening::wait_for_names(&common.endpoints, arguments.timeout).await;
         let limit = RESPONSE_TIMEOUT.min(arguments.timeout);
         let views = cluster_status::fetch_distinct(&client, limit, common.origin).await;
-        let health = Situation::new(&views);
+        let health = ClusterHealth::new(&views);
         if !health.has_members() {
             return Err(CliError::Exit {
                 code: REJECTED,
@@ -170,7 +170,7 @@ impl TargetReplicators {
     }
 
     /// The replicators that execute, as far as the members tell.
-    fn executing(client: Client, health: &Situation<'_>) -> Self {
+    fn executing(client: Client, health: &ClusterHealth<'_>) -> Self {
         let members = health.configuration.iter();
         let mut members: Vec<u32> = members.map(|member| member.node).collect();
         members.sort_unstable();
@@ -304,7 +304,7 @@ impl TargetReplicators {
         };
         let lines = effects.iter().map(|effect| match describe(effect.operations) {
             sentence if effect.on_leader => sentence,
-            sentence => format!("Node {}: {}", effect.node, words::continued(&sentence)),
+            sentence => format!("Node {}: {}", effect.node, words::uncapitalize(&sentence)),
         });
         let lines: Vec<String> = lines.collect();
         BufferedStdout::stdout().result(
@@ -351,7 +351,7 @@ struct ReplicatorControlResult {
 /// Queries the replicators about these operations, for more than their status shows. Only responses that arrive in time count.
 pub(crate) async fn find(
     common: &CommandContext,
-    health: &Situation<'_>,
+    health: &ClusterHealth<'_>,
     indexes: Vec<u64>,
     timeout: Duration,
 ) -> ParkedListing {
@@ -370,7 +370,7 @@ pub(crate) async fn find(
 }
 
 /// Whether the members say that only the leader's replicator executes.
-pub(crate) fn is_on_leader(health: &Situation<'_>) -> bool {
+pub(crate) fn is_on_leader(health: &ClusterHealth<'_>) -> bool {
     let members = health.members.iter();
     let mut executors = members.filter_map(|view| member::executor(view)).peekable();
     executors.peek().is_some() && executors.all(|executor| executor.on_leader)

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Endpoint, Options};
-use raftlog_health::{Observation, Silence, member};
+use raftlog_health::{NodeObservation, UnreachableReason, member};
 use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus};
 use tokio::task::JoinSet;
 
@@ -54,11 +54,11 @@ pub(crate) async fn find_any(common: &CommandContext, limit: Duration) -> Result
 }
 
 /// The addresses of the nodes that respond, and serve the logs of their replicators.
-pub(crate) fn serving_nodes(nodes: &[Observation]) -> Vec<Endpoint> {
+pub(crate) fn serving_nodes(nodes: &[NodeObservation]) -> Vec<Endpoint> {
     let serves = |view: &NodeStatus| view.cluster_id != 0 && view.feature_level_max >= EVENT_STORE_LEVEL;
     let serving = nodes
         .iter()
-        .filter(|node| node.through.is_none() && node.status.as_ref().is_some_and(serves));
+        .filter(|node| node.relayed_by.is_none() && node.status.as_ref().is_some_and(serves));
     serving
         .filter_map(|node| Endpoint::parse(&node.endpoint).ok())
         .collect()
@@ -108,7 +108,7 @@ async fn search(
                 // From here, the addresses that members advertise may never respond.
                 let given = nodes
                     .iter()
-                    .filter(|node| !node.is_found && node.status.is_none());
+                    .filter(|node| !node.is_discovered && node.status.is_none());
                 serving.extend(given.filter_map(restarting_member));
                 return Ok(serving.into());
             }
@@ -142,21 +142,24 @@ async fn search(
 }
 
 /// The node of a member that cannot name its replicator now. It may come back with operations that the others have dropped.
-fn restarting_member(node: &Observation) -> Option<Endpoint> {
+fn restarting_member(node: &NodeObservation) -> Option<Endpoint> {
     let may_return = match &node.status {
         Some(view) => {
             view.cluster_id != 0 && !member::is_removed(view) && member::replicator_address(view).is_empty()
         }
         None => {
             node.unreachable_node.is_some()
-                && !matches!(node.silence(), Some(Silence::OtherNode | Silence::Pod))
+                && !matches!(
+                    node.unreachable_reason(),
+                    Some(UnreachableReason::OtherNode | UnreachableReason::NoPortForward)
+                )
         }
     };
     Endpoint::parse(&node.endpoint).ok().filter(|_| may_return)
 }
 
 /// The replicators that the nodes report, without repetition.
-fn reported_replicators(nodes: &[Observation]) -> DiscoveredReplicators {
+fn reported_replicators(nodes: &[NodeObservation]) -> DiscoveredReplicators {
     let mut found = DiscoveredReplicators::default();
     for node in nodes {
         let Some(view) = &node.status else {

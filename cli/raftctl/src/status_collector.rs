@@ -13,7 +13,9 @@ use raftlog_client::{
     Client, Endpoint, Options,
     probe::{Cause, Confirmation, LeaderCall},
 };
-use raftlog_health::{Hidden, NoStatus, Observation, Silence, Situation, member};
+use raftlog_health::{
+    ClusterHealth, LivenessEvidence, NodeObservation, StatusFetchError, UnreachableReason, member,
+};
 use raftlog_proto::v1::{Member, NodeStatus};
 use tokio::task::JoinSet;
 
@@ -38,7 +40,7 @@ pub(crate) struct ClusterStatusCollector {
 
 /// The statuses and errors that are known so far.
 struct CollectedStatuses {
-    nodes: Vec<Observation>,
+    nodes: Vec<NodeObservation>,
     /// No member responds at the address that it advertises, so the errors at those addresses say nothing about members.
     is_outside: bool,
     /// Numbers of the nodes that another member has just failed to reach for raftctl.
@@ -56,11 +58,11 @@ impl ClusterStatusCollector {
     }
 
     /// A view of each endpoint, and of each other member.
-    pub(crate) async fn endpoints(&self) -> Vec<Observation> {
+    pub(crate) async fn endpoints(&self) -> Vec<NodeObservation> {
         let mut gathered = self.collect().await;
         if let Some((leader, follower)) = gathered.unconfirmed_leader() {
             match self.confirm_leader(&follower).await {
-                Confirmation::Confirmed => gathered.hide_leader(leader, Hidden::Leads),
+                Confirmation::Confirmed => gathered.hide_leader(leader, LivenessEvidence::Leads),
                 Confirmation::Failed(why) => gathered.mark_down(leader, format!("through {follower}, {why}")),
                 _ if self.origin != EndpointOrigin::Forwarded && gathered.may_lead(leader) => {
                     tokio::time::sleep(NOTICED_WITHIN).await;
@@ -68,7 +70,7 @@ impl ClusterStatusCollector {
                     if let Some((leader, _)) = gathered.unconfirmed_leader()
                         && gathered.may_lead(leader)
                     {
-                        gathered.hide_leader(leader, Hidden::HeardByFollower);
+                        gathered.hide_leader(leader, LivenessEvidence::HeardByFollower);
                     }
                 }
                 _ => {}
@@ -80,7 +82,7 @@ impl ClusterStatusCollector {
     }
 
     /// Like [`ClusterStatusCollector::endpoints`], for commands that count nodes: a node appears once.
-    pub(crate) async fn nodes(&self) -> Vec<Observation> {
+    pub(crate) async fn nodes(&self) -> Vec<NodeObservation> {
         cluster_status::distinct(self.endpoints().await)
     }
 
@@ -114,10 +116,10 @@ impl ClusterStatusCollector {
                     if let Some(node) =
                         member.and_then(|member| nodes.find(|node| lacks_status(node, member)))
                     {
-                        *node = Observation {
-                            is_found: node.is_found,
-                            through: Some(through.to_string()),
-                            ..Observation::answered(node.endpoint.clone(), status)
+                        *node = NodeObservation {
+                            is_discovered: node.is_discovered,
+                            relayed_by: Some(through.to_string()),
+                            ..NodeObservation::responded(node.endpoint.clone(), status)
                         };
                     }
                 }
@@ -147,14 +149,15 @@ impl ClusterStatusCollector {
 impl CollectedStatuses {
     /// The endpoint of a member that responds, and the members to ask it for.
     fn unreachable_members(&self) -> Option<(Endpoint, Vec<Member>)> {
-        let health = Situation::new(&self.nodes);
+        let health = ClusterHealth::new(&self.nodes);
         let mut current = health.members.iter().copied();
         let asked = health
-            .leading()
+            .leader_status()
             .or_else(|| current.find(|view| !member::is_removed(view)))?;
         // If members can be reached at their advertised addresses, an address that leads to another node is a mistake to report.
-        let is_misplaced =
-            |node: &Observation| !self.is_outside && node.silence() == Some(Silence::OtherNode);
+        let is_misplaced = |node: &NodeObservation| {
+            !self.is_outside && node.unreachable_reason() == Some(UnreachableReason::OtherNode)
+        };
         let is_silent = |member: &&Member| {
             let mut nodes = self.nodes.iter();
             nodes.any(|node| lacks_status(node, member) && !is_misplaced(node))
@@ -169,8 +172,10 @@ impl CollectedStatuses {
 
     /// The number of a leader that only a follower reports, and an endpoint of that follower.
     fn unconfirmed_leader(&self) -> Option<(u32, Endpoint)> {
-        let health = Situation::new(&self.nodes);
-        let leader = health.silent_leader.filter(|node| !self.down.contains(node))?;
+        let health = ClusterHealth::new(&self.nodes);
+        let leader = health
+            .unreachable_leader
+            .filter(|node| !self.down.contains(node))?;
         let follower = health
             .members
             .iter()
@@ -180,13 +185,13 @@ impl CollectedStatuses {
 
     /// Whether the only evidence against that leader is that it is unreachable from here, like all members that are no endpoints.
     fn may_lead(&self, leader: u32) -> bool {
-        let found = || self.nodes.iter().filter(|node| node.is_found);
-        found().all(|node| node.status.is_none() || node.through.is_some())
+        let found = || self.nodes.iter().filter(|node| node.is_discovered);
+        found().all(|node| node.status.is_none() || node.relayed_by.is_some())
             && found().any(|node| node.unreachable_node == Some(leader) && !self.is_reported(node))
     }
 
     /// Whether a member says that it cannot reach this one.
-    fn is_reported(&self, node: &Observation) -> bool {
+    fn is_reported(&self, node: &NodeObservation) -> bool {
         node.unreachable_member.as_ref().is_some_and(|member| {
             let mut views = self.nodes.iter().filter_map(|node| node.status.as_ref());
             self.down.contains(&member.node)
@@ -199,10 +204,10 @@ impl CollectedStatuses {
             .nodes
             .iter()
             .find(|node| node.status.as_ref() == Some(view))?;
-        Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok()
+        Endpoint::parse(node.relayed_by.as_ref().unwrap_or(&node.endpoint)).ok()
     }
 
-    fn unreachable_views(&mut self, number: u32) -> impl Iterator<Item = &mut Observation> {
+    fn unreachable_views(&mut self, number: u32) -> impl Iterator<Item = &mut NodeObservation> {
         let nodes = self.nodes.iter_mut();
         nodes.filter(move |node| node.unreachable_node == Some(number))
     }
@@ -210,7 +215,7 @@ impl CollectedStatuses {
     fn mark_down(&mut self, number: u32, why: String) {
         self.down.insert(number);
         if self.is_outside {
-            let error = NoStatus::new(Silence::Failed, why);
+            let error = StatusFetchError::new(UnreachableReason::Failed, why);
             for node in self.unreachable_views(number) {
                 node.unreachable = Some(error.clone());
             }
@@ -232,35 +237,36 @@ impl CollectedStatuses {
         }
     }
 
-    fn hide_leader(&mut self, leader: u32, hidden: Hidden) {
+    fn hide_leader(&mut self, leader: u32, hidden: LivenessEvidence) {
         for node in self.unreachable_views(leader) {
-            node.hidden = Some(hidden);
+            node.liveness_evidence = Some(hidden);
         }
     }
 
     /// Distinguishes the remaining members that are only unreachable from here from those that are down.
     fn hide_others(&mut self) {
-        let health = Situation::new(&self.nodes);
-        let is_outside = self.is_outside || self.nodes.iter().any(|node| node.hidden.is_some());
-        let judge = |node: &Observation| {
-            if node.unreachable_member.is_none() || node.hidden.is_some() {
-                node.hidden
-            } else if health.leading().is_some() {
-                let is_misplaced = !is_outside && node.silence() == Some(Silence::OtherNode);
-                (health.answers_leader(node) && !is_misplaced).then_some(Hidden::AnswersLeader)
+        let health = ClusterHealth::new(&self.nodes);
+        let is_outside = self.is_outside || self.nodes.iter().any(|node| node.liveness_evidence.is_some());
+        let judge = |node: &NodeObservation| {
+            if node.unreachable_member.is_none() || node.liveness_evidence.is_some() {
+                node.liveness_evidence
+            } else if health.leader_status().is_some() {
+                let is_misplaced =
+                    !is_outside && node.unreachable_reason() == Some(UnreachableReason::OtherNode);
+                (health.responds_to_leader(node) && !is_misplaced).then_some(LivenessEvidence::AnswersLeader)
             } else {
-                (is_outside && !self.is_reported(node)).then_some(Hidden::Unknown)
+                (is_outside && !self.is_reported(node)).then_some(LivenessEvidence::Unknown)
             }
         };
         let judged: Vec<_> = self.nodes.iter().map(judge).collect();
         for (node, hidden) in self.nodes.iter_mut().zip(judged) {
-            node.hidden = hidden;
+            node.liveness_evidence = hidden;
         }
     }
 }
 
 /// Whether the view stands for that member, and has no status.
-fn lacks_status(node: &Observation, member: &Member) -> bool {
+fn lacks_status(node: &NodeObservation, member: &Member) -> bool {
     match &node.unreachable_member {
         Some(listed) => listed.member_id == member.member_id,
         None => node.unreachable_node == Some(member.node) && node.endpoint == member.client_address,
@@ -268,7 +274,7 @@ fn lacks_status(node: &Observation, member: &Member) -> bool {
 }
 
 /// Whether a node responds at the address that it advertises. That of a load balancer, which other members advertise too, does not count.
-fn is_at_own_address(node: &Observation) -> bool {
+fn is_at_own_address(node: &NodeObservation) -> bool {
     node.status.as_ref().is_some_and(|view| {
         let shares_it =
             |member: &Member| member.client_address == view.client_address && member.node != view.node;

@@ -1,6 +1,6 @@
 //! The status of nodes as scripts get it, with the field names of the gRPC API. Released fields keep their names and their order.
 
-use raftlog_health::{Observation, Situation, history::Report, member};
+use raftlog_health::{ClusterHealth, NodeObservation, history::HistoryStatusJson, member};
 use raftlog_proto::v1::{ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, NodeStatus, Role};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -47,13 +47,16 @@ impl OrderedJsonObject {
 }
 
 /// The response of an endpoint.
-pub(crate) fn node(node: &Observation) -> OrderedJsonObject {
+pub(crate) fn node(node: &NodeObservation) -> OrderedJsonObject {
     let object = OrderedJsonObject::default()
         .with("endpoint", node.endpoint.as_str())
-        .optional("unreachable", node.silence().map(|_| node.error()))
+        .optional("unreachable", node.unreachable_reason().map(|_| node.error()))
         .optional("unreachable_node", node.unreachable_node)
-        .optional("through", node.through.as_deref())
-        .optional("hidden", node.hidden.map(|hidden| serde_json::json!(hidden)));
+        .optional("through", node.relayed_by.as_deref())
+        .optional(
+            "hidden",
+            node.liveness_evidence.map(|hidden| serde_json::json!(hidden)),
+        );
     node.status.iter().fold(object, with_status)
 }
 
@@ -144,12 +147,15 @@ fn with_status(object: OrderedJsonObject, status: &NodeStatus) -> OrderedJsonObj
         .with("git_commit", status.git_commit.as_str())
         .with("disk_bytes", status.disk_bytes)
         .with("disk_free_bytes", status.disk_free_bytes)
-        .with("history", serde_json::json!(status.history.map(Report::from)))
+        .with(
+            "history",
+            serde_json::json!(status.history.map(HistoryStatusJson::from)),
+        )
 }
 
 /// The copies of the history; `None` if no member that responds keeps all operations.
-pub(crate) fn copies(health: &Situation<'_>) -> Option<OrderedJsonObject> {
-    let copies = health.copies();
+pub(crate) fn copies(health: &ClusterHealth<'_>) -> Option<OrderedJsonObject> {
+    let copies = health.history_replicas();
     let whole = copies.whole();
     let object = OrderedJsonObject::default()
         .with("first_index", copies.first_index()?)
@@ -243,7 +249,10 @@ mod tests {
             role: Role::Leader.into(),
             ..NodeStatus::default()
         };
-        let json = serde_json::json!(node(&Observation::answered("127.0.0.1:5001".to_owned(), status)));
+        let json = serde_json::json!(node(&NodeObservation::responded(
+            "127.0.0.1:5001".to_owned(),
+            status
+        )));
         assert_eq!(json["role"], "leader");
         assert_eq!(json["cluster_id"], "00000000000000c1");
         assert_eq!(json.get("executed_index"), Some(&Value::Null));

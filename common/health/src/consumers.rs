@@ -1,15 +1,15 @@
-//! The consumers of a cluster as a caller has observed them, and the health of each. Only the leader knows them, and it tells
-//! only callers with a permission, so they are no part of a [`Situation`].
+//! The consumers of a cluster as a caller has observed them, and the health of each. Only the leader knows them, and it lists them only for
+//! authorized callers, so they are not part of [`ClusterHealth`].
 
 use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus, Queue};
 
-use crate::{member, situation::Situation, words};
+use crate::{cluster_health::ClusterHealth, member, words};
 
 /// The feature level from which a cluster has consumers.
 pub const CONSUMERS_LEVEL: u32 = 4;
 
 /// A consumer without a pull for this long has no workers. A single pull waits for up to a minute.
-const QUIET_MAX_MILLISECONDS: u64 = 120_000;
+const IDLE_MAX_MILLISECONDS: u64 = 120_000;
 
 /// The consumers of a cluster, as far as a caller could observe them.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,14 +21,14 @@ pub enum ConsumersView {
 }
 
 impl ConsumersView {
-    /// The consumers, as far as they follow from the statuses of the members; `None` if the leader has to be asked.
-    pub fn without_asking(situation: &Situation<'_>) -> Option<Self> {
+    /// The consumers, as far as they follow from the statuses of the members; `None` if the leader has to be queried.
+    pub fn from_statuses(health: &ClusterHealth<'_>) -> Option<Self> {
         let lacks_replicator = |leader| member::replicator(leader).is_none();
-        let reason = match situation.feature_level() {
+        let reason = match health.feature_level() {
             None => "no member answers",
             Some(level) if level < CONSUMERS_LEVEL => return Some(Self::Checked(Vec::new())),
-            Some(_) if situation.leader.is_none() => "only the leader knows them, and no leader answers",
-            Some(_) if situation.leading().is_some_and(lacks_replicator) => {
+            Some(_) if health.leader.is_none() => "only the leader knows them, and no leader answers",
+            Some(_) if health.leader_status().is_some_and(lacks_replicator) => {
                 "the leader's replicator serves them, and it is not connected"
             }
             Some(_) => return None,
@@ -44,7 +44,7 @@ impl ConsumersView {
         }
     }
 
-    /// Says that they were not checked, in a sentence without its period.
+    /// A note that the consumers were not checked, as a sentence without its period.
     pub fn note(&self) -> Option<String> {
         match self {
             Self::Checked(_) => None,
@@ -60,7 +60,7 @@ pub struct ObservedConsumer {
     pub consumer: Consumer,
     /// The oldest of its parked queues. Empty if they could not be listed.
     pub parked: Vec<Queue>,
-    /// The caller's clock at the answer, as Unix time in microseconds.
+    /// The caller's clock at the response, as Unix time in microseconds.
     pub time_micros: u64,
 }
 
@@ -86,15 +86,15 @@ impl ObservedConsumer {
         let status = self.status();
         if status.waiting_pulls > 0 || status.leased > 0 {
             Some(true)
-        } else if self.quiet_milliseconds() >= QUIET_MAX_MILLISECONDS {
+        } else if self.idle_milliseconds() >= IDLE_MAX_MILLISECONDS {
             Some(false)
         } else {
             (status.last_pull_time_micros > 0).then_some(true)
         }
     }
 
-    /// For how long no pull has begun, at least.
-    pub(crate) fn quiet_milliseconds(&self) -> u64 {
+    /// A lower bound for the time since the last pull began.
+    pub(crate) fn idle_milliseconds(&self) -> u64 {
         let status = self.status();
         let since_pull = self.milliseconds_since(status.last_pull_time_micros);
         since_pull.unwrap_or(u64::MAX).min(status.served_milliseconds)
@@ -103,7 +103,7 @@ impl ObservedConsumer {
     /// When a worker has last pulled: `now`, `5 seconds ago`, or `none in the last 5 seconds`.
     pub fn last_pull(&self) -> String {
         let status = self.status();
-        let quiet = words::time(self.quiet_milliseconds());
+        let quiet = words::time(self.idle_milliseconds());
         match (status.waiting_pulls, status.last_pull_time_micros) {
             (1.., _) => "now".to_owned(),
             (0, 1..) => format!("{quiet} ago"),

@@ -1,5 +1,5 @@
-//! The status that `raftctl deliver` serves at `/status`, and that the operator reads. Anybody who reaches the port can read it, so
-//! it has no subjects, no secrets, and nothing that an endpoint or a command has said.
+//! The status that `raftctl deliver` serves at `/status`, and that the operator reads. Anybody who reaches the port can read it, so it has
+//! no subjects, no secrets, and no output of an endpoint or a command.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub struct DeliverStatus {
     /// make it fail.
     pub problem: Option<DeliverProblem>,
     /// The whole consumer with all its workers, as the leader has described it a few seconds ago. `None` if the latest request failed.
-    pub figures: Option<ConsumerFigures>,
+    pub figures: Option<DeliverConsumerStats>,
     /// The state of the URL or the command, as this process knows it.
     pub endpoint: EndpointState,
     /// The latest failed attempt of this process in one line, such as `503 Service Unavailable`.
@@ -28,7 +28,7 @@ pub struct DeliverStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliverProblem {
     /// The kind, for programs.
-    pub reason: DeliverReason,
+    pub reason: DeliverProblemKind,
     /// One line for people: what has failed, and what to do.
     pub message: String,
 }
@@ -36,8 +36,8 @@ pub struct DeliverProblem {
 /// The kind of a [`DeliverProblem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum DeliverReason {
-    /// The process has just started, and the cluster has not answered yet.
+pub enum DeliverProblemKind {
+    /// The process has just started, and the cluster has not responded yet.
     Connecting,
     /// No leader has served a call in time: the cluster is down or full, the network is closed, or the CA is not that of the cluster.
     Unreachable,
@@ -56,9 +56,9 @@ pub enum DeliverReason {
     FeatureUnavailable,
     /// The cluster calls the name or a setting invalid, such as a start beyond the next operation.
     InvalidSettings,
-    /// The cluster has refused a call, because no member has its operations. A stall is in [`ConsumerFigures::stalled`] instead.
+    /// The cluster has rejected a call, because no member has its operations. A stall is in [`DeliverConsumerStats::stalled`] instead.
     OutOfRange,
-    /// Any other refusal, and any reason of a later version.
+    /// Any other rejection, and any reason of a later version.
     #[serde(other)]
     Refused,
 }
@@ -66,7 +66,7 @@ pub enum DeliverReason {
 /// The status of a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ConsumerFigures {
+pub struct DeliverConsumerStats {
     /// Operations up to this index are done, except those that are left in open queues.
     pub position: u64,
     /// Operations that are due and not done; `None` until they are counted.
@@ -77,11 +77,11 @@ pub struct ConsumerFigures {
     pub oldest_pending_time: Option<String>,
     /// The age of the oldest pending operation.
     pub oldest_pending_seconds: Option<u64>,
-    /// Queues that a worker has.
+    /// Queues that are leased to a worker.
     pub leased: u32,
     /// Queues that wait after a failed attempt.
     pub waiting: u32,
-    /// Queues that have failed or are held up, and are not parked, whether they wait or not.
+    /// Queues that have failed or are blocked, and are not parked, whether they wait or not.
     pub failing: u32,
     /// Queues that wait for `retry` or `drop`.
     pub parked: u32,

@@ -1,4 +1,4 @@
-//! The history of one member that keeps all operations. [`Copies`](crate::Copies) has the rules that need all members.
+//! The history of one member that keeps all operations. [`HistoryReplicas`](crate::HistoryReplicas) has the rules that need all members.
 
 use raftlog_proto::v1::{HistoryState, HistoryStatus, KeptHistory, NodeStatus};
 use serde::Serialize;
@@ -34,7 +34,7 @@ pub fn has_moved(status: &NodeStatus) -> bool {
     state(status).is_some_and(|state| state != HistoryState::InLog)
 }
 
-/// Whether the member asks other members for history. Its replicator runs, but does not count as connected meanwhile.
+/// Whether the member is fetching history from other members. Its replicator runs, but does not count as connected meanwhile.
 pub fn is_copying(status: &NodeStatus) -> bool {
     matches!(
         state(status),
@@ -50,7 +50,7 @@ pub fn is_lacking(status: &NodeStatus) -> bool {
     )
 }
 
-/// Whether the member lacks history before its node's log, which an administrator can give up.
+/// Whether the member lacks history before its node's log, which an administrator can abandon.
 pub fn can_begin_later(status: &NodeStatus) -> bool {
     is_lacking(status) && status.first_index < node_first_index(status)
 }
@@ -78,7 +78,7 @@ pub(crate) fn kept(status: &NodeStatus) -> Option<KeptHistory> {
 
 /// The field `history` in the JSON of a node's status. Values that are not known are `null`.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct HistoryStatusJson {
     state: &'static str,
     node_first_index: u64,
     node_log_bytes: u64,
@@ -97,7 +97,7 @@ pub struct Report {
     erasure_blocked: Option<bool>,
 }
 
-impl From<HistoryStatus> for Report {
+impl From<HistoryStatus> for HistoryStatusJson {
     fn from(history: HistoryStatus) -> Self {
         let kept = history.kept;
         let damaged = kept.filter(|kept| kept.damaged_first > 0);
@@ -119,7 +119,7 @@ impl From<HistoryStatus> for Report {
             chunk_bytes: kept.map(|kept| kept.chunk_bytes),
             log_bytes: kept.map(|kept| kept.log_bytes),
             unverified_bytes: kept.map(|kept| kept.unverified_bytes),
-            scrub_time: kept.and_then(|kept| words::moment(kept.scrub_time_micros)),
+            scrub_time: kept.and_then(|kept| words::rfc3339(kept.scrub_time_micros)),
             damaged_first: damaged.map(|kept| kept.damaged_first),
             damaged_last: damaged.map(|kept| kept.damaged_last),
             copied_through: is_copying.then_some(history.copied_through),

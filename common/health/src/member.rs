@@ -5,12 +5,12 @@ use raftlog_proto::v1::{
     ParkingStatus, ReplicatorStatus, Role,
 };
 
-/// Whether the node takes itself for the leader.
+/// Whether the node considers itself the leader.
 pub fn leads(status: &NodeStatus) -> bool {
     status.role() == Role::Leader
 }
 
-/// The number of the node that it takes for the leader.
+/// The number of the node that this node considers the leader.
 pub fn leader(status: &NodeStatus) -> Option<u32> {
     status.leader.as_ref().map(|leader| leader.node)
 }
@@ -82,19 +82,19 @@ pub fn failed_connections(status: &NodeStatus) -> impl Iterator<Item = String> {
 
 /// Why a node stores no new entries, the more urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
+pub enum MemberSpaceShortage {
     /// The disk of the node is full.
     Disk,
     /// The log of the node has reached its maximum size, as its replicator does not execute.
     Log,
 }
 
-/// The space that it lacks, if any.
-pub fn lack(status: &NodeStatus) -> Option<Lack> {
+/// The kind of space that the node lacks, if any.
+pub fn space_shortage(status: &NodeStatus) -> Option<MemberSpaceShortage> {
     status
         .disk_full
-        .then_some(Lack::Disk)
-        .or(status.log_full.then_some(Lack::Log))
+        .then_some(MemberSpaceShortage::Disk)
+        .or(status.log_full.then_some(MemberSpaceShortage::Log))
 }
 
 /// The used part of its volume, rounded down; `None` if it does not report that.
@@ -156,7 +156,7 @@ pub fn executed_index(status: &NodeStatus) -> Option<u64> {
 }
 
 /// Whether its replicator leaves execution to that of the leader.
-pub fn leaves_execution(status: &NodeStatus) -> bool {
+pub fn defers_execution_to_leader(status: &NodeStatus) -> bool {
     !leads(status) && executor(status).is_some_and(|executor| executor.on_leader)
 }
 
@@ -165,7 +165,7 @@ pub fn waiting(status: &NodeStatus) -> u64 {
     executed_index(status).map_or(0, |executed| status.commit_index.saturating_sub(executed))
 }
 
-/// How long they wait. Old versions do not tell.
+/// How long committed operations wait for execution. Old versions do not report it.
 pub(crate) fn backlog(status: &NodeStatus) -> ExecutionBacklog {
     replicator(status)
         .and_then(|replicator| replicator.backlog)
@@ -174,7 +174,7 @@ pub(crate) fn backlog(status: &NodeStatus) -> ExecutionBacklog {
 
 /// How an executor fails to keep up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lag {
+pub enum ExecutorLag {
     /// It is slower than the writes.
     Slow,
     /// It completes nothing.
@@ -183,18 +183,18 @@ pub enum Lag {
 
 /// Whether its executor fails to keep up: its node says so, or more than `operations_max` wait. Under load, many wait for a moment, so a
 /// caller that looks once needs a higher limit than one that watches. A replicator that leaves execution to the leader's is not to blame.
-pub fn lag(status: &NodeStatus, operations_max: u64) -> Option<Lag> {
+pub fn lag(status: &NodeStatus, operations_max: u64) -> Option<ExecutorLag> {
     match backlog(status).pace() {
-        _ if leaves_execution(status) => None,
-        ExecutionPace::Stalled => Some(Lag::Stalled),
-        ExecutionPace::Behind => Some(Lag::Slow),
+        _ if defers_execution_to_leader(status) => None,
+        ExecutionPace::Stalled => Some(ExecutorLag::Stalled),
+        ExecutionPace::Behind => Some(ExecutorLag::Slow),
         ExecutionPace::KeepsUp | ExecutionPace::Unspecified => {
-            (waiting(status) > operations_max).then_some(Lag::Slow)
+            (waiting(status) > operations_max).then_some(ExecutorLag::Slow)
         }
     }
 }
 
-/// The highest feature level that its replicator supports, if it knows that. It remembers that of an old replicator which it refuses.
+/// The highest feature level that its replicator supports, if it knows that. It remembers that of an old replicator which it rejects.
 pub fn replicator_feature_level(status: &NodeStatus) -> Option<u32> {
     Some(status.replicator.as_ref()?.feature_level_max).filter(|level| *level > 0)
 }

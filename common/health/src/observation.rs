@@ -3,36 +3,36 @@
 use raftlog_proto::v1::{Member, NodeStatus};
 use serde::Serialize;
 
-use crate::released;
+use crate::legacy_status;
 
-/// One node. Without a status, it counts as down unless `hidden` or the leader says otherwise.
+/// One node. Without a status, it counts as down unless `liveness_evidence` or the leader says otherwise.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Observation {
-    /// The address at which it was asked.
+pub struct NodeObservation {
+    /// The address at which the node was queried.
     pub endpoint: String,
-    /// Its status. [`Observation::answered`] completes that of old versions.
+    /// Its status. [`NodeObservation::responded`] completes that of old versions.
     pub status: Option<NodeStatus>,
     /// The error, if there is no status.
-    pub unreachable: Option<NoStatus>,
+    pub unreachable: Option<StatusFetchError>,
     /// The node number of a member that another member lists, if it cannot be reached.
     pub unreachable_node: Option<u32>,
     /// That member.
     pub unreachable_member: Option<Member>,
     /// Another member lists it, and it is not among the endpoints.
-    pub is_found: bool,
-    /// The endpoint that has passed on the status, if `endpoint` cannot be reached from here.
-    pub through: Option<String>,
-    /// Present if the member is out of sight, and not down.
-    pub hidden: Option<Hidden>,
-    /// It is out of sight, and a probe shows that it serves no clients.
+    pub is_discovered: bool,
+    /// The endpoint that has relayed the status, if `endpoint` cannot be reached from here.
+    pub relayed_by: Option<String>,
+    /// Present if the member is unreachable from here, but does not count as down.
+    pub liveness_evidence: Option<LivenessEvidence>,
+    /// The member is unreachable from here, and a probe shows that it serves no clients.
     pub fails_probe: bool,
 }
 
-impl Observation {
+impl NodeObservation {
     /// A node that has given its status.
-    pub fn answered(endpoint: String, mut status: NodeStatus) -> Self {
-        released::add_typed_reasons(&mut status);
-        released::forget_removed_members(&mut status);
+    pub fn responded(endpoint: String, mut status: NodeStatus) -> Self {
+        legacy_status::add_typed_reasons(&mut status);
+        legacy_status::forget_removed_members(&mut status);
         Self {
             endpoint,
             status: Some(status),
@@ -49,7 +49,7 @@ impl Observation {
     }
 
     /// Why there is no status.
-    pub fn silence(&self) -> Option<Silence> {
+    pub fn unreachable_reason(&self) -> Option<UnreachableReason> {
         self.unreachable.as_ref().map(|error| error.kind)
     }
 
@@ -63,15 +63,15 @@ impl Observation {
 
 /// Why an address gives no status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Silence {
+pub enum UnreachableReason {
     /// Nothing listens there.
-    Refused,
-    /// The connection or the answer takes too long.
+    ConnectionRefused,
+    /// The connection or the response takes too long.
     TimedOut,
-    /// Another member answers there.
+    /// Another member responds there.
     OtherNode,
     /// No port-forward leads to it.
-    Pod,
+    NoPortForward,
     /// The server and raftctl disagree about TLS or credentials.
     Untrusted,
     /// Any other error.
@@ -80,14 +80,14 @@ pub enum Silence {
 
 /// The error of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoStatus {
-    kind: Silence,
+pub struct StatusFetchError {
+    kind: UnreachableReason,
     message: String,
 }
 
-impl NoStatus {
+impl StatusFetchError {
     /// `message` is one line.
-    pub fn new(kind: Silence, message: impl Into<String>) -> Self {
+    pub fn new(kind: UnreachableReason, message: impl Into<String>) -> Self {
         Self {
             kind,
             message: message.into(),
@@ -98,7 +98,7 @@ impl NoStatus {
 /// The evidence about a member that gives no status here, and that nothing shows to be down.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub enum Hidden {
+pub enum LivenessEvidence {
     /// It has completed a call as leader, through a follower.
     Leads,
     /// A follower still hears from it as leader, after it should have noticed its end.
@@ -109,7 +109,7 @@ pub enum Hidden {
     Unknown,
 }
 
-impl Hidden {
+impl LivenessEvidence {
     pub(crate) const ALL: [Self; 4] = [
         Self::Leads,
         Self::HeardByFollower,

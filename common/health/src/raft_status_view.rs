@@ -1,7 +1,8 @@
 //! The cluster as its undisputed leader reports it: configuration, live members and their progress.
 //!
-//! These facts decide whether a member may be restarted or removed, so they err on the safe side. [`Situation`](crate::Situation) says what
-//! clients get: it also accepts a leader that an isolated node with a later term disputes, and members that only answer the caller.
+//! These facts decide whether a member may be restarted or removed, so they err on the safe side. [`ClusterHealth`](crate::ClusterHealth)
+//! describes what clients get: it also accepts a leader that an isolated node with a later term disputes, and members that respond only to
+//! the caller.
 
 use std::time::Duration;
 

@@ -5,16 +5,16 @@ use std::fmt;
 
 use raftlog_proto::v1::NodeStatus;
 
-use crate::{history, member, situation::Situation, words};
+use crate::{cluster_health::ClusterHealth, history, member, words};
 
 /// Whether a version that supports only the cluster's feature level can read the directories of all replicators. It is shown as a clause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpgradeRollback {
-    /// It can.
+    /// That version can read all directories.
     Possible,
-    /// The replicators of these nodes do not tell.
+    /// The replicators of these nodes do not report the level of their directories.
     Unchecked(Vec<u32>),
-    /// It cannot.
+    /// That version cannot read some directories.
     Blocked {
         /// The nodes whose replicators' directories have had a later level.
         nodes: Vec<u32>,
@@ -24,15 +24,12 @@ pub enum UpgradeRollback {
 }
 
 impl UpgradeRollback {
-    pub(crate) fn of(situation: &Situation<'_>, cluster_level: u32) -> Self {
+    pub(crate) fn of(health: &ClusterHealth<'_>, cluster_level: u32) -> Self {
         let mut unchecked = Vec::new();
         let mut nodes = Vec::new();
         let mut level = cluster_level;
-        for member in situation.configuration {
-            let status = situation
-                .members
-                .iter()
-                .find(|it| it.member_id == member.member_id);
+        for member in health.configuration {
+            let status = health.members.iter().find(|it| it.member_id == member.member_id);
             match status.copied().and_then(directory_level) {
                 None => unchecked.push(member.node),
                 Some(needed) if needed > cluster_level => {

@@ -24,12 +24,12 @@ pub fn nodes(numbers: &[u32]) -> String {
 }
 
 /// `one` for a single item, otherwise `many`.
-pub(crate) fn either<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
+pub(crate) fn pluralize<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     if count == 1 { one } else { many }
 }
 
 /// Makes the first letter a capital.
-pub(crate) fn sentence(text: &str) -> String {
+pub(crate) fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters
         .next()
@@ -37,7 +37,7 @@ pub(crate) fn sentence(text: &str) -> String {
 }
 
 /// Makes the first letter a small letter, for a sentence that continues a line.
-pub fn continued(text: &str) -> String {
+pub fn uncapitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters
         .next()
@@ -56,7 +56,7 @@ pub fn time(milliseconds: u64) -> String {
 }
 
 /// A Unix time in microseconds as RFC 3339. It is `None` for 0, and after the year 9999, which that format cannot show.
-pub fn moment(micros: u64) -> Option<String> {
+pub fn rfc3339(micros: u64) -> Option<String> {
     const YEAR_10000_MICROS: u64 = 253_402_300_800_000_000;
     let format = || humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_micros(micros)).to_string();
     (1..YEAR_10000_MICROS).contains(&micros).then(format)

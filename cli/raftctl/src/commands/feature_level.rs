@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use raftlog_client::Options;
-use raftlog_health::{Situation, history::CHUNKS_LEVEL, member};
+use raftlog_health::{ClusterHealth, history::CHUNKS_LEVEL, member};
 use serde::Serialize;
 
 use crate::{
@@ -107,8 +107,8 @@ pub(crate) async fn run(common: &CommandContext, arguments: &FeatureLevelArgs) -
 
 async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
     let nodes = survey.nodes().await;
-    let health = Situation::new(&nodes);
-    let leader = health.leading();
+    let health = ClusterHealth::new(&nodes);
+    let leader = health.leader_status();
     // Later sources are more reliable, and override earlier ones.
     let silent = nodes
         .iter()
@@ -150,7 +150,9 @@ async fn fetch(survey: &ClusterStatusCollector) -> Option<FeatureLevelsView> {
         && health.members.iter().any(|status| status.retain_all);
     Some(FeatureLevelsView {
         feature_level,
-        held_back: health.holdback(feature_level).map(|blocker| blocker.to_string()),
+        held_back: health
+            .feature_level_lag_reason(feature_level)
+            .map(|blocker| blocker.to_string()),
         feature_level_wait: leader
             .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
         members,

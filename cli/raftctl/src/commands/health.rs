@@ -6,7 +6,9 @@ use std::{
 };
 
 use clap::Args;
-use raftlog_health::{ConsumersView, Finding, Impact, Observation, Problem, Situation, member, words};
+use raftlog_health::{
+    ClusterHealth, ConsumersView, FindingImpact, FindingKind, HealthFinding, NodeObservation, member, words,
+};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -71,7 +73,7 @@ struct ClusterHealthReport {
     /// none of the endpoints, so this does not affect the health.
     unreachable_members: Vec<String>,
     /// The problems and remarks, as `explain` reports them.
-    findings: Vec<Finding>,
+    findings: Vec<HealthFinding>,
     #[serde(serialize_with = "consumers::serialize")]
     consumers: ConsumersView,
 }
@@ -81,10 +83,10 @@ impl ClusterHealthReport {
     fn add_consumers(&mut self, consumers: ConsumersView) {
         let findings = consumers.findings();
         self.remarks
-            .extend(findings.iter().map(|finding| words::continued(&finding.cause)));
+            .extend(findings.iter().map(|finding| words::uncapitalize(&finding.cause)));
         self.findings.extend(findings);
         self.notes
-            .extend(consumers.note().as_deref().map(words::continued));
+            .extend(consumers.note().as_deref().map(words::uncapitalize));
         self.consumers = consumers;
     }
 }
@@ -186,14 +188,14 @@ fn render(health: &ClusterHealthReport) -> String {
     lines.extend(
         consumers
             .iter()
-            .map(|line| format!("  {}", words::continued(line))),
+            .map(|line| format!("  {}", words::uncapitalize(line))),
     );
     lines.join("\n")
 }
 
 /// Whether the endpoints are addresses of this host for nodes that have other addresses, as in the health check of a container.
-fn is_local_check(nodes: &[Observation]) -> bool {
-    let mut given = nodes.iter().filter(|node| !node.is_found);
+fn is_local_check(nodes: &[NodeObservation]) -> bool {
+    let mut given = nodes.iter().filter(|node| !node.is_discovered);
     given.all(|node| {
         let has_other_address = |view: &NodeStatus| !is_loopback(&view.client_address);
         is_loopback(&node.endpoint) && node.status.as_ref().is_none_or(has_other_address)
@@ -207,36 +209,47 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Judges only the nodes at the endpoints: a node must not be restarted because another member is down, or an executor fails.
-fn evaluate_locally(nodes: &[Observation]) -> ClusterHealthReport {
-    let given = nodes.iter().filter(|node| !node.is_found);
-    let own: Vec<u32> = given.filter_map(Observation::number).collect();
+fn evaluate_locally(nodes: &[NodeObservation]) -> ClusterHealthReport {
+    let given = nodes.iter().filter(|node| !node.is_discovered);
+    let own: Vec<u32> = given.filter_map(NodeObservation::number).collect();
     evaluate_with(nodes, |finding| match finding.impact {
-        Impact::Unavailable => true,
+        FindingImpact::Unavailable => true,
         // This must not get the node restarted, because it would then use the certificate that it has rejected.
-        _ if finding.problem == Problem::SecurityFiles => false,
+        _ if finding.problem == FindingKind::SecurityFiles => false,
         // A restart brings back no history.
-        _ if matches!(finding.problem, Problem::ChunkDamaged | Problem::HistoryLost) => false,
-        Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
-        Impact::Execution | Impact::Notice => false,
+        _ if matches!(
+            finding.problem,
+            FindingKind::ChunkDamaged | FindingKind::HistoryLost
+        ) =>
+        {
+            false
+        }
+        FindingImpact::Degraded => {
+            finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node))
+        }
+        FindingImpact::Execution | FindingImpact::Notice => false,
     })
 }
 
 /// Evaluates the responses of all members.
-fn evaluate(nodes: &[Observation]) -> ClusterHealthReport {
-    evaluate_with(nodes, |finding| finding.impact != Impact::Notice)
+fn evaluate(nodes: &[NodeObservation]) -> ClusterHealthReport {
+    evaluate_with(nodes, |finding| finding.impact != FindingImpact::Notice)
 }
 
-fn evaluate_with(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> ClusterHealthReport {
+fn evaluate_with(
+    nodes: &[NodeObservation],
+    is_problem: impl Fn(&HealthFinding) -> bool,
+) -> ClusterHealthReport {
     let ready = nodes
         .iter()
         .filter_map(|node| node.status.as_ref())
         .filter(|view| view.ready);
-    let situation = Situation::new(nodes);
+    let situation = ClusterHealth::new(nodes);
     let findings = raftlog_health::findings(&situation, advice::IN_FINDINGS);
     let mut problems = Vec::new();
     let mut remarks = Vec::new();
     for finding in &findings {
-        let line = words::continued(&finding.cause);
+        let line = words::uncapitalize(&finding.cause);
         if is_problem(finding) {
             problems.push(line);
         } else {
@@ -250,12 +263,15 @@ fn evaluate_with(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -
         term: situation.term,
         ready: ready.clone().count(),
         asked: nodes.len(),
-        unchecked: nodes.iter().filter(|node| node.hidden.is_some()).count(),
+        unchecked: nodes
+            .iter()
+            .filter(|node| node.liveness_evidence.is_some())
+            .count(),
         problems,
         remarks,
         notes: raftlog_health::notes(&situation)
             .iter()
-            .map(|note| words::continued(note))
+            .map(|note| words::uncapitalize(note))
             .collect(),
         unreachable_members: ready.flat_map(member::failed_connections).collect(),
         findings,
@@ -265,7 +281,7 @@ fn evaluate_with(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -
 
 #[cfg(test)]
 mod tests {
-    use raftlog_health::{Hidden, Silence};
+    use raftlog_health::{LivenessEvidence, UnreachableReason};
     use raftlog_proto::v1::{Leader, NotReadyKind, Role, UnreachableMember};
 
     use super::*;
@@ -274,7 +290,7 @@ mod tests {
         unreachable, with,
     };
 
-    fn recovering(node: u32) -> Observation {
+    fn recovering(node: u32) -> NodeObservation {
         not_ready(node, NotReadyKind::Recovering, "waits for a snapshot")
     }
 
@@ -365,7 +381,8 @@ mod tests {
                 (expected, leader),
                 "{case}: {health:?}"
             );
-            let says_so = |finding: &Finding| finding.render().to_lowercase().contains("writes continue");
+            let says_so =
+                |finding: &HealthFinding| finding.render().to_lowercase().contains("writes continue");
             assert!(
                 health.available || !health.findings.iter().any(says_so),
                 "{case}: {health:?}"
@@ -375,7 +392,7 @@ mod tests {
 
     #[test]
     fn leader_reports_of_members_that_cannot_be_reached_from_here() {
-        let hidden = |node| found(node, Silence::Failed, "its name cannot be resolved");
+        let hidden = |node| found(node, UnreachableReason::Failed, "its name cannot be resolved");
         let led = |contacts: [u64; 4], failing: &[u32]| {
             let leader = changed(1, |view| {
                 view.progress = (2..)
@@ -386,14 +403,14 @@ mod tests {
             });
             [leader].into_iter().chain((2..=5).map(hidden)).collect()
         };
-        let killed = found(1, Silence::Refused, "refused");
+        let killed = found(1, UnreachableReason::ConnectionRefused, "refused");
         let behind_a_follower = |follower, leader| {
-            let others = (3..=5).map(|node| (node, Hidden::Unknown));
+            let others = (3..=5).map(|node| (node, LivenessEvidence::Unknown));
             let others = [(1, leader)]
                 .into_iter()
                 .chain(others)
-                .map(|(node, known)| Observation {
-                    hidden: Some(known),
+                .map(|(node, known)| NodeObservation {
+                    liveness_evidence: Some(known),
                     ..hidden(node)
                 });
             others.chain([follower]).collect()
@@ -404,12 +421,15 @@ mod tests {
             (led([10, 61_000, 5_001, 30], &[]), (false, true, Some(1))),
             (led([10, 10, 10, 10], &[2, 3, 4]), (false, false, Some(1))),
             (
-                behind_a_follower(healthy(2), Hidden::Leads),
+                behind_a_follower(healthy(2), LivenessEvidence::Leads),
                 (true, true, Some(1)),
             ),
-            (behind_a_follower(full, Hidden::Leads), (false, false, Some(1))),
             (
-                behind_a_follower(healthy(2), Hidden::Unknown),
+                behind_a_follower(full, LivenessEvidence::Leads),
+                (false, false, Some(1)),
+            ),
+            (
+                behind_a_follower(healthy(2), LivenessEvidence::Unknown),
                 (false, false, None),
             ),
             (vec![healthy(2), hidden(1), hidden(3)], (false, false, None)),
@@ -428,7 +448,7 @@ mod tests {
     fn check_within_a_container_judges_its_own_node() {
         let mut nodes = with([executor(1, |view| view.failure = Some(failure(7))), recovering(2)]);
         for node in nodes.iter_mut().skip(1) {
-            node.is_found = true;
+            node.is_discovered = true;
         }
         assert!(!is_local_check(&nodes));
         assert!(!evaluate(&nodes).healthy);

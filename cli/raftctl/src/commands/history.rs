@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use raftlog_client::Client;
-use raftlog_health::{Situation, history};
+use raftlog_health::{ClusterHealth, history};
 use raftlog_proto::v1::{AcceptHistoryLossRequest, NodeStatus};
 use serde::Serialize;
 
@@ -72,7 +72,7 @@ pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Re
     let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
         .nodes()
         .await;
-    let health = Situation::new(&nodes);
+    let health = ClusterHealth::new(&nodes);
     let lacking = lacking_members(&health)?;
     let lost = lost_members(&health, &arguments.lost)?;
     let plan = call_each(&client, &lacking, &lost, AcceptLossStage::Check).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn run(common: &CommandContext, command: &HistoryCommand) -> Re
         .print(common.output)
 }
 
-fn lacking_members<'a>(health: &Situation<'a>) -> Result<Vec<&'a NodeStatus>, CliError> {
+fn lacking_members<'a>(health: &ClusterHealth<'a>) -> Result<Vec<&'a NodeStatus>, CliError> {
     if !health.has_members() {
         return Err(CliError::failed(
             "no member of a cluster answered: check --endpoints, and see `raftctl status`",
@@ -108,7 +108,7 @@ fn lacking_members<'a>(health: &Situation<'a>) -> Result<Vec<&'a NodeStatus>, Cl
 }
 
 /// The IDs of the members with these node numbers.
-fn lost_members(health: &Situation<'_>, nodes: &[u32]) -> Result<Vec<u64>, CliError> {
+fn lost_members(health: &ClusterHealth<'_>, nodes: &[u32]) -> Result<Vec<u64>, CliError> {
     let members = health.configuration;
     if let Some(node) = nodes
         .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use raftlog_client::Endpoint;
-use raftlog_health::{Hidden, Observation, Problem, Situation, member, words};
+use raftlog_health::{ClusterHealth, FindingKind, LivenessEvidence, NodeObservation, member, words};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Resu
     let status = ClusterStatusView {
         nodes: nodes.iter().map(status_json::node).collect(),
         notes: notes(&nodes),
-        history: status_json::copies(&Situation::new(&nodes)),
+        history: status_json::copies(&ClusterHealth::new(&nodes)),
     };
     BufferedStdout::stdout().result(
         common.output,
@@ -69,16 +69,16 @@ pub(crate) async fn run(common: &CommandContext, arguments: &StatusArgs) -> Resu
     }
 }
 
-fn notes(nodes: &[Observation]) -> Vec<String> {
-    let health = Situation::new(nodes);
+fn notes(nodes: &[NodeObservation]) -> Vec<String> {
+    let health = ClusterHealth::new(nodes);
     let findings = raftlog_health::feature_findings(&health, crate::advice::IN_FINDINGS).into_iter();
     let sentences = findings
         .map(|finding| match finding.problem {
-            Problem::HistoryLost => format!("{}: {}", finding.cause, finding.next),
+            FindingKind::HistoryLost => format!("{}: {}", finding.cause, finding.next),
             _ => finding.cause,
         })
         .chain(raftlog_health::notes(&health));
-    sentences.map(|sentence| words::continued(&sentence)).collect()
+    sentences.map(|sentence| words::uncapitalize(&sentence)).collect()
 }
 
 /// The columns for a terminal. The columns that may be left out are listed in [`OPTIONAL_COLUMNS`].
@@ -116,13 +116,13 @@ const OPTIONAL_COLUMNS: [&str; 9] = [
 
 /// Renders a table that fits the terminal. Reasons follow below it, for full disks first, then for nodes that are not ready or have a
 /// remark.
-fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
+fn render_for_terminal(nodes: &[NodeObservation], width: usize) -> String {
     let mut rows = Vec::new();
     let mut full_disks = Vec::new();
     let mut notes = Vec::new();
     for node in nodes {
         let Some(view) = &node.status else {
-            if node.hidden.is_none() {
+            if node.liveness_evidence.is_none() {
                 notes.push(format!("{}: {}", node.endpoint, node.error()));
             }
             let mut row = vec!["-".to_owned(); TERMINAL_TITLES.len()];
@@ -178,7 +178,7 @@ fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
 }
 
 /// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that responds.
-fn render(nodes: &[Observation]) -> String {
+fn render(nodes: &[NodeObservation]) -> String {
     let mut notes = notes(nodes);
     let rows = nodes.iter().map(|node| match &node.status {
         Some(view) => row(node, view, &std::mem::take(&mut notes)),
@@ -202,7 +202,7 @@ fn render(nodes: &[Observation]) -> String {
     table(&titles, rows.collect())
 }
 
-fn row(node: &Observation, view: &NodeStatus, notes: &[String]) -> Vec<String> {
+fn row(node: &NodeObservation, view: &NodeStatus, notes: &[String]) -> Vec<String> {
     vec![
         view.node.to_string(),
         node.endpoint.clone(),
@@ -240,16 +240,16 @@ fn yes_or_no(is_ready: bool) -> String {
 }
 
 /// The role of a node without a status.
-fn unreachable_role(node: &Observation) -> &'static str {
-    match node.hidden {
+fn unreachable_role(node: &NodeObservation) -> &'static str {
+    match node.liveness_evidence {
         None => "unreachable",
-        Some(Hidden::Leads | Hidden::HeardByFollower) => "leader",
-        Some(Hidden::AnswersLeader | Hidden::Unknown) => "unknown",
+        Some(LivenessEvidence::Leads | LivenessEvidence::HeardByFollower) => "leader",
+        Some(LivenessEvidence::AnswersLeader | LivenessEvidence::Unknown) => "unknown",
     }
 }
 
-fn unreachable_row(node: &Observation) -> Vec<String> {
-    let (ready, reason) = match node.hidden {
+fn unreachable_row(node: &NodeObservation) -> Vec<String> {
+    let (ready, reason) = match node.liveness_evidence {
         None => ("no", node.error().to_owned()),
         Some(hidden) => ("-", format!("out of sight: {}", hidden.describe())),
     };
@@ -274,7 +274,7 @@ fn unreachable_row(node: &Observation) -> Vec<String> {
 }
 
 /// The number and role of each node that responded.
-fn raw(nodes: &[Observation]) -> String {
+fn raw(nodes: &[NodeObservation]) -> String {
     let lines: Vec<String> = nodes
         .iter()
         .filter_map(|node| node.status.as_ref())

@@ -4,7 +4,7 @@ pub(crate) mod dead_letters;
 #[cfg(test)]
 mod tests;
 
-use raftlog_health::{Situation, member, words};
+use raftlog_health::{ClusterHealth, member, words};
 use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, NodeStatus, ParkedState};
 use serde::Serialize;
 
@@ -109,7 +109,7 @@ pub(crate) struct OperationLocation {
 impl OperationLocation {
     /// Whether the replicators may know more than their status. That shows only the latest outcomes of each process, and none above the
     /// executed index.
-    pub(crate) fn is_in_doubt(&self, health: &Situation<'_>) -> bool {
+    pub(crate) fn is_in_doubt(&self, health: &ClusterHealth<'_>) -> bool {
         let members = || health.members.iter();
         let mut parking = members().filter_map(|view| member::parking(view));
         let may_be_parked = parking.any(|parked| parked.operations > 0 && parked.first_index <= self.index);
@@ -120,7 +120,7 @@ impl OperationLocation {
     }
 
     /// Adds the responses of the replicators that were queried.
-    pub(crate) fn add_listing(&mut self, listing: &ParkedListing, health: &Situation<'_>) {
+    pub(crate) fn add_listing(&mut self, listing: &ParkedListing, health: &ClusterHealth<'_>) {
         let index = self.index;
         for &(_, node, outcome) in listing.outcomes.iter().filter(|(of, ..)| *of == index) {
             self.add_outcome(node, outcome, listing.on_leader);
@@ -168,7 +168,7 @@ impl OperationLocation {
             };
     }
 
-    fn add_parked(&mut self, parked: Vec<ParkedOperationView>, health: &Situation<'_>) {
+    fn add_parked(&mut self, parked: Vec<ParkedOperationView>, health: &ClusterHealth<'_>) {
         if parked.is_empty() {
             return;
         }
@@ -180,7 +180,7 @@ impl OperationLocation {
             health
                 .members
                 .iter()
-                .any(|view| view.node == node && member::leaves_execution(view))
+                .any(|view| view.node == node && member::defers_execution_to_leader(view))
         };
         let is_open = |node: &u32| !self.parked_on.contains(node) && !leaves(*node);
         self.executed_on.retain(is_open);
@@ -210,7 +210,7 @@ pub(crate) struct NodeAwaitingExecution {
 /// Finds an operation in the status of all members and in the logs of the replicators that respond.
 pub(crate) fn locate(
     index: u64,
-    health: &Situation<'_>,
+    health: &ClusterHealth<'_>,
     logs: &[GetLogStatusResponse],
     dead_letter: Option<DeadLetterSummary>,
 ) -> OperationLocation {
@@ -287,8 +287,8 @@ pub(crate) fn locate(
 }
 
 /// Whether every committed operation is in a log that is known here: the leader and every majority have them all.
-fn sees_all_commits(health: &Situation<'_>) -> bool {
-    health.leader.is_some() || health.voters_here().count() >= health.majority()
+fn sees_all_commits(health: &ClusterHealth<'_>) -> bool {
+    health.leader.is_some() || health.reachable_voters().count() >= health.majority()
 }
 
 /// The outcome of an operation at the replicator of a node; `None` until the executed index has reached it.
@@ -313,13 +313,13 @@ fn may_skip(view: &NodeStatus) -> bool {
 }
 
 /// Whether a replicator belongs to the cluster of the members, as far as any of them responds.
-fn is_of_same_cluster(log: &GetLogStatusResponse, health: &Situation<'_>) -> bool {
+fn is_of_same_cluster(log: &GetLogStatusResponse, health: &ClusterHealth<'_>) -> bool {
     health.clusters.first().is_none_or(|own| *own == log.cluster_id)
 }
 
 /// `None` if the replicator does not have to execute it.
 fn why_not_executed(index: u64, view: &NodeStatus) -> Option<NodeAwaitingExecution> {
-    if member::leaves_execution(view) {
+    if member::defers_execution_to_leader(view) {
         return None;
     }
     let remark = executor_status::remark(view);
@@ -339,7 +339,7 @@ fn why_not_executed(index: u64, view: &NodeStatus) -> Option<NodeAwaitingExecuti
     })
 }
 
-fn describe(location: &OperationLocation, health: &Situation<'_>, last: u64) -> String {
+fn describe(location: &OperationLocation, health: &ClusterHealth<'_>, last: u64) -> String {
     let index = location.index;
     let mut sentences = Vec::new();
     match location.state {

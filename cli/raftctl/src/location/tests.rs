@@ -88,7 +88,7 @@ fn operation_is_found() {
         } else {
             vec![kept_from(first_index)]
         };
-        let location = locate(index, &Situation::new(&nodes), &logs, letter);
+        let location = locate(index, &ClusterHealth::new(&nodes), &logs, letter);
         assert_eq!(location.state, state, "{location:?}");
         assert_eq!(
             serde_json::to_value(location.state).unwrap(),
@@ -142,7 +142,7 @@ fn members_that_do_not_answer_may_know_more() {
             "no member that answers has executed",
         ),
     ] {
-        let location = locate(index, &Situation::new(&nodes), &logs, None);
+        let location = locate(index, &ClusterHealth::new(&nodes), &logs, None);
         assert_eq!(location.state, state, "{location:?}");
         assert!(location.text.contains(words), "{location:?}");
     }
@@ -238,7 +238,7 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
                 view.outcomes = outcomes;
             })
         }));
-        let location = locate(3, &Situation::new(&nodes), &[], None);
+        let location = locate(3, &ClusterHealth::new(&nodes), &[], None);
         assert_eq!(
             (location.state, location.skipped),
             (state, skipped),

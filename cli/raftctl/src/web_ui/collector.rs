@@ -1,6 +1,6 @@
 //! Collects the state of a cluster for the web UI.
 
-use raftlog_health::{Impact, Observation, Situation, member};
+use raftlog_health::{ClusterHealth, FindingImpact, NodeObservation, member};
 use raftlog_proto::v1::NodeStatus;
 use raftlog_web_ui::{UiClusterState, UiFinding, UiMember, UiOperation, UiOperationDetails, UiStateSource};
 
@@ -42,11 +42,11 @@ impl UiStateCollector {
         // This fails if the web UI may not read operations.
         self.operations.replicators(&nodes).await?;
         let mut operations = self.operations.matching(prefix).await?;
-        add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
+        add_states(&self.common, &mut operations, &ClusterHealth::new(&nodes)).await;
         Ok(operations)
     }
 
-    async fn nodes(&self) -> Vec<Observation> {
+    async fn nodes(&self) -> Vec<NodeObservation> {
         self.status_collector.nodes().await
     }
 }
@@ -62,11 +62,13 @@ impl UiStateSource for UiStateCollector {
             self.read_probe.measure(&nodes, &replicators),
             self.consumers.latest(&self.common, &nodes)
         );
-        let health = Situation::new(&nodes);
+        let health = ClusterHealth::new(&nodes);
         add_states(&self.common, &mut operations, &health).await;
         let findings = raftlog_health::findings(&health, advice::IN_FINDINGS);
-        let unavailable =
-            findings.iter().any(|finding| finding.impact != Impact::Notice) && !health.is_available();
+        let unavailable = findings
+            .iter()
+            .any(|finding| finding.impact != FindingImpact::Notice)
+            && !health.is_available();
         let findings = findings
             .into_iter()
             .chain(consumers.findings())
@@ -110,7 +112,7 @@ impl UiStateSource for UiStateCollector {
         let nodes = self.nodes().await;
         let replicators = self.operations.replicators(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&replicators, index).await;
-        let health = Situation::new(&nodes);
+        let health = ClusterHealth::new(&nodes);
         let mut location = locate(index, &health, &[], None);
         // Without replicators, the web UI may not read operations.
         if !replicators.is_empty() && location.is_in_doubt(&health) {
@@ -144,7 +146,7 @@ impl UiStateSource for UiStateCollector {
     }
 }
 
-async fn add_states(common: &CommandContext, operations: &mut [UiOperation], health: &Situation<'_>) {
+async fn add_states(common: &CommandContext, operations: &mut [UiOperation], health: &ClusterHealth<'_>) {
     let locations = operations
         .iter()
         .map(|operation| locate(operation.index, health, &[], None));
@@ -173,7 +175,7 @@ async fn add_states(common: &CommandContext, operations: &mut [UiOperation], hea
 }
 
 /// An address that stays with a member while a load balancer changes its backend. The web UI tells members apart by their addresses.
-fn own_address<'a>(node: &'a Observation, health: &Situation<'_>) -> Option<&'a String> {
+fn own_address<'a>(node: &'a NodeObservation, health: &ClusterHealth<'_>) -> Option<&'a String> {
     let (client, peer) = match (&node.status, &node.unreachable_member) {
         (Some(view), _) => (&view.client_address, &view.peer_address),
         (None, member) => member.as_ref().map(|it| (&it.client_address, &it.peer_address))?,
@@ -183,7 +185,7 @@ fn own_address<'a>(node: &'a Observation, health: &Situation<'_>) -> Option<&'a 
     Some(if is_shared { peer } else { client })
 }
 
-fn member(node: &Observation, address: String, health: &Situation<'_>) -> UiMember {
+fn member(node: &NodeObservation, address: String, health: &ClusterHealth<'_>) -> UiMember {
     match &node.status {
         Some(view) => UiMember {
             contact_milliseconds: health.last_contact(view.member_id),
@@ -191,11 +193,11 @@ fn member(node: &Observation, address: String, health: &Situation<'_>) -> UiMemb
         },
         None => UiMember {
             address,
-            error: Some(match node.hidden {
+            error: Some(match node.liveness_evidence {
                 None => node.error().to_owned(),
                 Some(hidden) => format!("out of sight: {}", hidden.describe()),
             }),
-            hidden: node.hidden.is_some(),
+            hidden: node.liveness_evidence.is_some(),
             node: node.unreachable_node,
             ..UiMember::default()
         },
@@ -217,7 +219,7 @@ fn reachable_member(address: String, view: &NodeStatus) -> UiMember {
         persisted: view.persisted_index,
         committed: view.commit_index,
         executed: member::executed_index(view),
-        executes: !member::leaves_execution(view),
+        executes: !member::defers_execution_to_leader(view),
         skipped: member::executor(view).map_or(0, |executor| executor.skipped_operations),
         parked: member::parking(view).map_or(0, |parked| parked.operations),
         committed_batches: view.committed_batches,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::Error;
-use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Situation};
+use raftlog_health::{ClusterHealth, ConsumersView, NodeObservation, ObservedConsumer};
 use raftlog_proto::reason;
 use raftlog_web_ui::{UiConsumer, UiParkedQueue};
 use tokio::sync::Mutex;
@@ -23,8 +23,8 @@ const INTERVAL_IF_DENIED: Duration = Duration::from_secs(30);
 pub(super) struct ConsumerStatusCache(Mutex<Option<(ConsumersView, Instant)>>);
 
 impl ConsumerStatusCache {
-    pub(super) async fn latest(&self, common: &CommandContext, nodes: &[Observation]) -> ConsumersView {
-        let known = ConsumersView::without_asking(&Situation::new(nodes));
+    pub(super) async fn latest(&self, common: &CommandContext, nodes: &[NodeObservation]) -> ConsumersView {
+        let known = ConsumersView::from_statuses(&ClusterHealth::new(nodes));
         if let Some(known) = known.or_else(|| operations::rejection().map(ConsumersView::Unchecked)) {
             return known;
         }

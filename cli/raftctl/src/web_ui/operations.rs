@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
-use raftlog_health::{Observation, member};
+use raftlog_health::{NodeObservation, member};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_web_ui::UiOperation;
 use tokio::task::JoinSet;
@@ -63,7 +63,7 @@ impl UiOperationReader {
     /// Finds the replicators that respond, the most advanced first. If there are none, returns the reason, such as a missing permission.
     pub(super) async fn replicators(
         &self,
-        nodes: &[Observation],
+        nodes: &[NodeObservation],
     ) -> anyhow::Result<Vec<ReachableReplicator>> {
         if let Some(rejection) = rejection() {
             bail!(rejection);
@@ -207,7 +207,7 @@ fn listed(operation: &LoggedOperation) -> UiOperation {
 }
 
 /// The connected replicators that the nodes report.
-fn reported_replicators(nodes: &[Observation]) -> Vec<Endpoint> {
+fn reported_replicators(nodes: &[NodeObservation]) -> Vec<Endpoint> {
     let views = nodes.iter().filter_map(|node| node.status.as_ref());
     let connected = views.filter(|view| member::replicator(view).is_some());
     connected

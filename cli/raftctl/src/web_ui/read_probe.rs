@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Endpoint, OperationLog, Options};
-use raftlog_health::Observation;
+use raftlog_health::NodeObservation;
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{RESPONSE_TIMEOUT, operations::ReachableReplicator};
@@ -27,7 +27,7 @@ impl ReadLatencyProbe {
     /// response in time, and for the first read, which also connects.
     pub(super) async fn measure(
         &self,
-        nodes: &[Observation],
+        nodes: &[NodeObservation],
         answering: &[ReachableReplicator],
     ) -> Option<Duration> {
         let committed = nodes

@@ -1,11 +1,11 @@
 //! Why the workers of a consumer do not get its operations done: the causes that the leader names.
 //!
-//! Subjects, errors and the names of workers are text of users. They are quoted by `Debug`, which escapes whatever a terminal would obey.
-//! They are never part of a next step, whose commands people copy.
+//! Subjects, errors and the names of workers are user input. They are quoted by `Debug`, which escapes terminal control characters. They
+//! are never part of a next step, whose commands people copy.
 
 use raftlog_proto::v1::{ConsumerCauses, Queue};
 
-use super::{Finding, Impact, Problem};
+use super::{FindingImpact, FindingKind, HealthFinding};
 use crate::{consumers::ObservedConsumer, words};
 
 /// A lease is long once it has run for this many times its timeout.
@@ -13,7 +13,7 @@ const LONG_LEASE_TIMEOUTS: u64 = 3;
 /// Maximum number of entries of a filter that a sentence names.
 const ENTRIES_SHOWN_MAX: usize = 3;
 
-pub(super) fn findings(observed: &ObservedConsumer) -> Vec<Finding> {
+pub(super) fn findings(observed: &ObservedConsumer) -> Vec<HealthFinding> {
     let Some(causes) = &observed.consumer.causes else {
         return Vec::new();
     };
@@ -37,7 +37,7 @@ fn operation(queue: &Queue) -> String {
     }
 }
 
-fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<Finding> {
+fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let failing = observed.status().failing;
     let only_waits = oldest.attempts == 0 && oldest.error.is_empty();
@@ -64,15 +64,15 @@ fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<Finding> {
         "`raftctl consumer queues {name} --failing` shows the errors; correct the failure, or, if no worker need ever get the operation, \
          run `raftctl consumer drop {name} INDEX`"
     );
-    Some(notice(Problem::ConsumerFailing, cause, consequence, next))
+    Some(notice(FindingKind::ConsumerFailing, cause, consequence, next))
 }
 
-fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
+fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let worker = &queue.waits_for;
     (!worker.is_empty()).then(|| {
         notice(
-            Problem::ConsumerWaitsForWorker,
+            FindingKind::ConsumerWaitsForWorker,
             format!(
                 "Consumer {name} keeps {} from worker {worker:?}, whose handler has not returned since its lease was ended",
                 operation(queue)
@@ -83,7 +83,7 @@ fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Findin
     })
 }
 
-fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
+fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let settings = observed.consumer.settings.as_ref()?;
     let usual_max = settings
@@ -98,7 +98,7 @@ fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
             format!("worker {:?}", queue.worker)
         };
         notice(
-            Problem::ConsumerLongLease,
+            FindingKind::ConsumerLongLease,
             format!(
                 "Consumer {name} has leased {} to {worker} for {}",
                 operation(queue),
@@ -114,7 +114,7 @@ fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
     })
 }
 
-fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<Finding> {
+fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let queues = observed.status().unserved_queues;
     let filter = causes.unserved.clone().unwrap_or_default();
@@ -136,24 +136,24 @@ fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<Find
         ),
     };
     Some(notice(
-        Problem::ConsumerUnserved,
+        FindingKind::ConsumerUnserved,
         cause,
         "Those operations wait; if the latest update lacks their entries of the filter, they are given up after ten minutes",
-        way_past_unserved(name),
+        unserved_remedy(name),
     ))
 }
 
-pub(super) fn way_past_unserved(name: &str) -> String {
+pub(super) fn unserved_remedy(name: &str) -> String {
     format!(
         "start a worker whose filter has them, or give them up at once: run `raftctl consumer add {name} --update` with the --subject and \
          --prefix that are to stay"
     )
 }
 
-pub(super) fn notice(problem: Problem, cause: String, consequence: &str, next: String) -> Finding {
-    Finding {
+pub(super) fn notice(problem: FindingKind, cause: String, consequence: &str, next: String) -> HealthFinding {
+    HealthFinding {
         problem,
-        impact: Impact::Notice,
+        impact: FindingImpact::Notice,
         nodes: Vec::new(),
         cause,
         consequence: consequence.to_owned(),

@@ -1,11 +1,11 @@
 //! Consumers that do not get through their operations.
 //!
-//! Each finding is a notice: a consumer belongs to the team that runs its workers, and holds up neither writers nor other consumers.
+//! Each finding is a notice: a consumer belongs to the team that runs its workers, and blocks neither writers nor other consumers.
 
 use raftlog_proto::v1::ConsumerStall;
 
 use super::{
-    Finding, Problem,
+    FindingKind, HealthFinding,
     consumer_causes::{self, notice},
 };
 use crate::{
@@ -20,7 +20,7 @@ const RETENTION_NEARLY_USED: f64 = 0.8;
 
 impl ConsumersView {
     /// The findings about all consumers.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<HealthFinding> {
         let all = self.checked().unwrap_or_default().iter();
         all.flat_map(ObservedConsumer::findings).collect()
     }
@@ -28,7 +28,7 @@ impl ConsumersView {
 
 impl ObservedConsumer {
     /// The findings about this consumer, the most important first.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<HealthFinding> {
         let stalled = stalled(self);
         let paused = paused(self);
         let without_workers = without_workers(self).filter(|_| paused.is_none());
@@ -51,37 +51,37 @@ impl ObservedConsumer {
     }
 }
 
-fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
+fn stalled(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let status = observed.status();
     Some(match status.stalled() {
         ConsumerStall::Unspecified if status.chunk_damaged => notice(
-            Problem::ConsumerChunkDamaged,
+            FindingKind::ConsumerChunkDamaged,
             format!("Consumer {name} needs operations that the leader has in a damaged chunk"),
             "It skips nothing by itself, and goes on once the file is put back or a member with an intact copy leads",
             "`raftctl explain` names the file, and the ways to repair it".to_owned(),
         ),
         ConsumerStall::Unspecified => return None,
         ConsumerStall::OutOfRange => notice(
-            Problem::ConsumerOutOfRange,
+            FindingKind::ConsumerOutOfRange,
             format!("Consumer {name} needs operations that no member has any more"),
             "It skips nothing by itself, so the affected queues wait, or the whole consumer",
             format!(
                 "start members that are down, which may have them; to go on without them, {}",
-                way_past_gap(observed)
+                gap_remedy(observed)
             ),
         ),
         ConsumerStall::TooManyQueues if status.unserved_queues > 0 => notice(
-            Problem::ConsumerTooManyQueues,
+            FindingKind::ConsumerTooManyQueues,
             format!(
                 "Consumer {name} cannot open another queue, next to {} that no worker has in its filter",
                 status.unserved_queues
             ),
             "Its workers get no operations of other subjects until those queues are done, or removed with their entries of the filter",
-            consumer_causes::way_past_unserved(name),
+            consumer_causes::unserved_remedy(name),
         ),
         ConsumerStall::TooManyQueues => notice(
-            Problem::ConsumerTooManyQueues,
+            FindingKind::ConsumerTooManyQueues,
             format!(
                 "Consumer {name} cannot open another queue, next to {} that fail",
                 status.waiting.max(status.failing).saturating_add(status.parked)
@@ -95,7 +95,7 @@ fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
 }
 
 /// The start `first` would lead back to the gap if a member that lags keeps earlier operations.
-fn way_past_gap(observed: &ObservedConsumer) -> String {
+fn gap_remedy(observed: &ObservedConsumer) -> String {
     let name = &observed.consumer.name;
     match observed.status().next_kept_index {
         0 => format!(
@@ -108,7 +108,7 @@ fn way_past_gap(observed: &ObservedConsumer) -> String {
     }
 }
 
-fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {
+fn near_retention(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let status = observed.status();
     let is_near =
@@ -124,7 +124,7 @@ fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {
         (index, _) => (format!("operation {index}"), "what holds it up"),
     };
     Some(notice(
-        Problem::ConsumerNearRetention,
+        FindingKind::ConsumerNearRetention,
         format!(
             "Consumer {name} still needs {operation}, which has used {:.0} % of its retention",
             (status.retention_used * 100.0).floor()
@@ -137,11 +137,11 @@ fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {
     ))
 }
 
-fn paused(observed: &ObservedConsumer) -> Option<Finding> {
+fn paused(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     observed.status().paused.then(|| {
         notice(
-            Problem::ConsumerPaused,
+            FindingKind::ConsumerPaused,
             format!("Consumer {name} is paused"),
             "Its workers get no new leases, and its operations wait for as long as retention keeps them",
             format!("once the reason for the pause has passed, run `raftctl consumer resume {name}`"),
@@ -149,14 +149,14 @@ fn paused(observed: &ObservedConsumer) -> Option<Finding> {
     })
 }
 
-fn without_workers(observed: &ObservedConsumer) -> Option<Finding> {
+fn without_workers(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     (observed.has_pending() && observed.has_workers() == Some(false)).then(|| {
         notice(
-            Problem::ConsumerWithoutWorkers,
+            FindingKind::ConsumerWithoutWorkers,
             format!(
                 "Consumer {name} has pending operations, and nobody has pulled for at least {}",
-                words::time(observed.quiet_milliseconds())
+                words::time(observed.idle_milliseconds())
             ),
             "They wait for as long as retention keeps them; writers and other consumers continue",
             format!(
@@ -167,12 +167,12 @@ fn without_workers(observed: &ObservedConsumer) -> Option<Finding> {
     })
 }
 
-fn parked(observed: &ObservedConsumer) -> Option<Finding> {
+fn parked(observed: &ObservedConsumer) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let parked = observed.status().parked;
     (parked > 0).then(|| {
         notice(
-            Problem::ConsumerParked,
+            FindingKind::ConsumerParked,
             format!(
                 "Consumer {name} has {}",
                 words::count(parked.into(), "parked queue")
@@ -188,7 +188,7 @@ fn parked(observed: &ObservedConsumer) -> Option<Finding> {
 }
 
 /// More workers do not help a consumer that has another `cause`.
-fn behind(observed: &ObservedConsumer, cause: Option<&Finding>) -> Option<Finding> {
+fn behind(observed: &ObservedConsumer, cause: Option<&HealthFinding>) -> Option<HealthFinding> {
     let name = &observed.consumer.name;
     let status = observed.status();
     let age = observed
@@ -217,7 +217,7 @@ fn behind(observed: &ObservedConsumer, cause: Option<&Finding>) -> Option<Findin
         format!("add workers, or make them faster; `raftctl consumer queues {name}` shows the oldest queues")
     };
     Some(notice(
-        Problem::ConsumerBehind,
+        FindingKind::ConsumerBehind,
         format!(
             "Consumer {name} is behind: operation {} is {} old, and still pending",
             status.oldest_pending_index,

@@ -4,34 +4,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, NodeStatus};
 
-use super::{Finding, Impact, Problem};
+use super::{FindingImpact, FindingKind, HealthFinding};
 use crate::{
+    cluster_health::ClusterHealth,
     history,
-    member::{self, Lag, has_old_replicator, waiting},
-    situation::Situation,
+    member::{self, ExecutorLag, has_old_replicator, waiting},
     words,
 };
 
 /// A replicator that is behind by more operations is too slow, whatever its node reports: this is the work of several seconds at full load.
 const LAG_MAX: u64 = 100_000;
 
-pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = disconnected(situation).into_iter().collect();
-    findings.extend(differing(situation));
-    findings.extend(super::state::findings(situation));
-    findings.extend(failing(situation));
-    findings.extend(stalled(situation));
-    findings.extend(slow(situation));
-    for view in &situation.members {
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
+    let mut findings: Vec<HealthFinding> = disconnected(health).into_iter().collect();
+    findings.extend(differing(health));
+    findings.extend(super::state::findings(health));
+    findings.extend(failing(health));
+    findings.extend(stalled(health));
+    findings.extend(slow(health));
+    for view in &health.members {
         let executor = member::executor(view);
         findings.extend(executor.and_then(|executor| unusual(view, executor)));
     }
     findings
 }
 
-fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
+fn disconnected(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let views = || {
-        situation.members.iter().filter(|view| {
+        health.members.iter().filter(|view| {
             member::executed_index(view).is_none() && !has_old_replicator(view) && !history::is_copying(view)
         })
     };
@@ -43,15 +43,15 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         let addresses = views().map(|view| member::replicator_address(view).to_owned());
         format!(" at {}", words::list(&addresses.collect::<Vec<_>>()))
     };
-    Some(Finding {
-        problem: Problem::ReplicatorDisconnected,
-        impact: Impact::Degraded,
+    Some(HealthFinding {
+        problem: FindingKind::ReplicatorDisconnected,
+        impact: FindingImpact::Degraded,
         cause: format!(
             "The {} of {}{at} {} not connected to {}",
-            words::either(nodes.len(), "replicator", "replicators"),
+            words::pluralize(nodes.len(), "replicator", "replicators"),
             words::nodes(&nodes),
-            words::either(nodes.len(), "is", "are"),
-            words::either(nodes.len(), "its node", "their nodes"),
+            words::pluralize(nodes.len(), "is", "are"),
+            words::pluralize(nodes.len(), "its node", "their nodes"),
         ),
         nodes,
         consequence: "The node is not ready and executes nothing; it still votes and stores entries".to_owned(),
@@ -62,13 +62,13 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 /// Executors that fail, together if they fail at the same operation.
-fn failing(situation: &Situation<'_>) -> Vec<Finding> {
+fn failing(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let mut groups: BTreeMap<(u64, bool), (Vec<u32>, &ExecutorFailure)> = BTreeMap::new();
-    for view in &situation.members {
+    for view in &health.members {
         let Some(executor) = member::executor(view) else {
             continue;
         };
-        if let Some(failure) = executor.failure.as_ref().filter(|_| !is_away(executor)) {
+        if let Some(failure) = executor.failure.as_ref().filter(|_| !is_unreachable(executor)) {
             let group = groups.entry((failure.index, executor.stopped));
             group.or_insert((Vec::new(), failure)).0.push(view.node);
         }
@@ -79,7 +79,12 @@ fn failing(situation: &Situation<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &ExecutorFailure) -> Finding {
+fn failure_finding(
+    index: u64,
+    is_stopped: bool,
+    nodes: Vec<u32>,
+    failure: &ExecutorFailure,
+) -> HealthFinding {
     let (at, consequence, look) = match index {
         0 => (
             String::new(),
@@ -98,16 +103,16 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Exec
         (false, 1) => "fails",
         (false, _) => "fail",
     };
-    Finding {
+    HealthFinding {
         problem: if is_stopped {
-            Problem::ExecutorStopped
+            FindingKind::ExecutorStopped
         } else {
-            Problem::ExecutorFails
+            FindingKind::ExecutorFails
         },
-        impact: Impact::Execution,
+        impact: FindingImpact::Execution,
         cause: format!(
             "The {} of {} {verb}{at} after {}: {}",
-            words::either(nodes.len(), "executor", "executors"),
+            words::pluralize(nodes.len(), "executor", "executors"),
             words::nodes(&nodes),
             words::count(failure.attempts, "attempt"),
             failure.message
@@ -126,8 +131,8 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Exec
     }
 }
 
-/// Whether a state machine cannot be reached. A state machine that ends at an operation fails instead.
-fn is_away(executor: &ExecutorStatus) -> bool {
+/// Whether a state machine is unreachable. A state machine that exits at an operation counts as failing instead.
+fn is_unreachable(executor: &ExecutorStatus) -> bool {
     let has_no_connection = |failure: &ExecutorFailure| failure.kind() == ExecutorFailureKind::Unreachable;
     executor.kind == "state-machine"
         && !executor.connected
@@ -135,9 +140,9 @@ fn is_away(executor: &ExecutorStatus) -> bool {
 }
 
 /// States of an executor that is not failing.
-fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
+fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<HealthFinding> {
     let node = view.node;
-    let finding = |problem, impact, cause, consequence: &str, next: &str| Finding {
+    let finding = |problem, impact, cause, consequence: &str, next: &str| HealthFinding {
         problem,
         impact,
         nodes: vec![node],
@@ -148,8 +153,8 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
     if let Some(restore) = &executor.restore {
         let progress = format!("{} of {} bytes", restore.received_bytes, restore.total_bytes);
         return Some(finding(
-            Problem::Restoring,
-            Impact::Notice,
+            FindingKind::Restoring,
+            FindingImpact::Notice,
             format!(
                 "The executor of node {node} restores a snapshot up to operation {}: {progress}",
                 restore.index
@@ -158,19 +163,19 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
             "wait; `raftctl status` shows the progress",
         ));
     }
-    if is_away(executor) {
+    if is_unreachable(executor) {
         let error = executor
             .failure
             .as_ref()
             .map(|failure| format!(": {}", failure.message));
         // Scripts wait for a new cluster before they start its state machines.
         let impact = if view.commit_index == 0 {
-            Impact::Notice
+            FindingImpact::Notice
         } else {
-            Impact::Execution
+            FindingImpact::Execution
         };
         return Some(finding(
-            Problem::ExecutorAway,
+            FindingKind::ExecutorAway,
             impact,
             format!(
                 "The state machine of node {node} is not connected to its replicator{}",
@@ -182,7 +187,7 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
     }
     (executor.skipped_operations > 0).then(|| {
         finding(
-            Problem::Skipped, Impact::Notice,
+            FindingKind::Skipped, FindingImpact::Notice,
             format!(
                 "The replicator of node {node} has skipped {} since it started",
                 words::count(executor.skipped_operations, "operation")
@@ -194,9 +199,9 @@ fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
 }
 
 /// Replicators with different values of `--executor` or `--execute-on`.
-fn differing(situation: &Situation<'_>) -> Option<Finding> {
+fn differing(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     let mut groups: BTreeMap<(&str, bool), Vec<u32>> = BTreeMap::new();
-    let members = situation.members.iter().filter(|view| !member::is_removed(view));
+    let members = health.members.iter().filter(|view| !member::is_removed(view));
     for (node, executor) in members.filter_map(|view| Some((view.node, member::executor(view)?))) {
         groups
             .entry((&executor.kind, executor.on_leader))
@@ -215,9 +220,9 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
             words::nodes(nodes)
         )
     });
-    Some(Finding {
-        problem: Problem::ExecutorsDiffer,
-        impact: Impact::Execution,
+    Some(HealthFinding {
+        problem: FindingKind::ExecutorsDiffer,
+        impact: FindingImpact::Execution,
         nodes: groups.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect(),
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
         consequence: if some_on_leader && some_on_every_node {
@@ -234,11 +239,11 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 /// The members whose executors report no reason why they do not execute.
-fn executing<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a NodeStatus> {
+fn executing<'a>(health: &ClusterHealth<'a>) -> impl Iterator<Item = &'a NodeStatus> {
     let has_reason = |executor: &ExecutorStatus| {
-        executor.failure.is_some() || executor.restore.is_some() || is_away(executor)
+        executor.failure.is_some() || executor.restore.is_some() || is_unreachable(executor)
     };
-    let members = situation.members.iter().copied();
+    let members = health.members.iter().copied();
     members.filter(move |view| !member::executor(view).is_some_and(has_reason))
 }
 
@@ -246,7 +251,7 @@ fn executing<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a NodeStat
 fn executors(nodes: &[u32]) -> String {
     format!(
         "The {} of {}",
-        words::either(nodes.len(), "executor", "executors"),
+        words::pluralize(nodes.len(), "executor", "executors"),
         words::nodes(nodes)
     )
 }
@@ -255,8 +260,8 @@ fn executors(nodes: &[u32]) -> String {
 const CALL_MILLISECONDS_MAX: u64 = 30_000;
 
 /// Executors that neither complete an operation nor fail.
-fn stalled(situation: &Situation<'_>) -> Option<Finding> {
-    let views = || executing(situation).filter(|view| member::lag(view, LAG_MAX) == Some(Lag::Stalled));
+fn stalled(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let views = || executing(health).filter(|view| member::lag(view, LAG_MAX) == Some(ExecutorLag::Stalled));
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let last = views().max_by_key(|view| waiting(view))?;
     let index = member::executed_index(last)?.saturating_add(1);
@@ -265,17 +270,17 @@ fn stalled(situation: &Situation<'_>) -> Option<Finding> {
             member::executor(view).is_some_and(|executor| ["http", "exec"].contains(&executor.kind.as_str()));
         calls && waiting(view) == 1 && member::backlog(view).stalled_milliseconds < CALL_MILLISECONDS_MAX
     };
-    Some(Finding {
-        problem: Problem::ExecutionStalled,
+    Some(HealthFinding {
+        problem: FindingKind::ExecutionStalled,
         impact: if views().all(may_be_working) {
-            Impact::Notice
+            FindingImpact::Notice
         } else {
-            Impact::Execution
+            FindingImpact::Execution
         },
         cause: format!(
             "{} {} completed nothing for {}: execution stands at operation {index}, with {} to go",
             executors(&nodes),
-            words::either(nodes.len(), "has", "have"),
+            words::pluralize(nodes.len(), "has", "have"),
             words::time(member::backlog(last).stalled_milliseconds),
             words::count(waiting(last), "operation"),
         ),
@@ -290,8 +295,8 @@ fn stalled(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 /// Executors that work without failures, but too slowly.
-fn slow(situation: &Situation<'_>) -> Option<Finding> {
-    let views = || executing(situation).filter(|view| member::lag(view, LAG_MAX) == Some(Lag::Slow));
+fn slow(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let views = || executing(health).filter(|view| member::lag(view, LAG_MAX) == Some(ExecutorLag::Slow));
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let last = views().max_by_key(|view| waiting(view))?;
     let backlog = member::backlog(last);
@@ -299,13 +304,13 @@ fn slow(situation: &Situation<'_>) -> Option<Finding> {
         0..1_000 => String::new(),
         _ => format!("{before} {}", words::time(milliseconds)),
     };
-    Some(Finding {
-        problem: Problem::ExecutionLags,
-        impact: Impact::Execution,
+    Some(HealthFinding {
+        problem: FindingKind::ExecutionLags,
+        impact: FindingImpact::Execution,
         cause: format!(
             "{} {} slower than the writes: {} {}{}{}",
             executors(&nodes),
-            words::either(nodes.len(), "is", "are"),
+            words::pluralize(nodes.len(), "is", "are"),
             words::count(waiting(last), "operation"),
             if waiting(last) == 1 { "waits" } else { "wait" },
             time(", the oldest for", backlog.waited_milliseconds),

@@ -2,46 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Impact, Problem};
+use super::{FindingImpact, FindingKind, HealthFinding};
 use crate::{
+    cluster_health::ClusterHealth,
     history,
     member::{self, has_old_replicator},
-    situation::Situation,
     words,
 };
 
 /// Clocks that are further from the median are reported, as by the alert `RaftClocksDiffer`.
 const CLOCK_OFFSET_MAX_MICROS: u64 = 1_000_000;
 
-pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let findings = [
-        old_replicators(situation),
-        retention(situation),
-        clocks(situation),
-    ];
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
+    let findings = [old_replicators(health), retention(health), clocks(health)];
     findings.into_iter().flatten().collect()
 }
 
 /// Facts that are worth knowing although nothing is wrong. Each is a sentence without its period.
-pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
-    level_note(situation)
+pub(super) fn notes(health: &ClusterHealth<'_>) -> Vec<String> {
+    level_note(health)
         .into_iter()
-        .chain(history_note(situation))
+        .chain(history_note(health))
         .collect()
 }
 
-fn level_note(situation: &Situation<'_>) -> Option<String> {
-    let level = situation.feature_level()?;
+fn level_note(health: &ClusterHealth<'_>) -> Option<String> {
+    let level = health.feature_level()?;
     Some(format!(
         "The feature level stays at {level} for now: {}",
-        situation.holdback(level)?
+        health.feature_level_lag_reason(level)?
     ))
 }
 
 /// Nothing is said about a cluster that has all operations only because it has not dropped any yet.
-fn history_note(situation: &Situation<'_>) -> Option<String> {
+fn history_note(health: &ClusterHealth<'_>) -> Option<String> {
     let mut starts: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
-    for view in &situation.members {
+    for view in &health.members {
         if let Some(first) = member::history_from(view)
             && !history::is_in_doubt(view)
             && !history::is_damaged(view)
@@ -49,7 +45,7 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
             starts.entry(first).or_default().push(view.node);
         }
     }
-    let is_kept = situation.members.iter().copied().all(member::retains_all);
+    let is_kept = health.members.iter().copied().all(member::retains_all);
     if *starts.keys().next_back()? == 1 && !is_kept {
         return None;
     }
@@ -58,7 +54,7 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
         .iter()
         .map(|(first, nodes)| format!("from index {first} on {}", words::nodes(nodes)));
     // A new member begins where the history of a node begins, which may have dropped more than its replicator before the flag was set.
-    let passed_on = situation.members.iter().map(|view| view.first_index).min()?;
+    let passed_on = health.members.iter().map(|view| view.first_index).min()?;
     let future = if !is_kept {
         "old operations are dropped".to_owned()
     } else if passed_on > oldest {
@@ -72,18 +68,18 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
     ))
 }
 
-fn old_replicators(situation: &Situation<'_>) -> Option<Finding> {
-    let affected = || situation.members.iter().filter(|view| has_old_replicator(view));
+fn old_replicators(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let affected = || health.members.iter().filter(|view| has_old_replicator(view));
     let level = affected().next()?.feature_level;
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
-    Some(Finding {
-        problem: Problem::OldReplicator,
-        impact: Impact::Degraded,
+    Some(HealthFinding {
+        problem: FindingKind::OldReplicator,
+        impact: FindingImpact::Degraded,
         cause: format!(
             "The {} of {} {} not support feature level {level}, which the cluster uses",
-            words::either(nodes.len(), "replicator", "replicators"),
+            words::pluralize(nodes.len(), "replicator", "replicators"),
             words::nodes(&nodes),
-            words::either(nodes.len(), "does", "do"),
+            words::pluralize(nodes.len(), "does", "do"),
         ),
         nodes,
         consequence: "It gets no operations, so it executes and serves nothing new; its node still votes and stores entries".to_owned(),
@@ -91,16 +87,16 @@ fn old_replicators(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-fn retention(situation: &Situation<'_>) -> Option<Finding> {
+fn retention(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
     // The leader knows the setting of nodes that cannot be reached from here.
-    let mut nodes: BTreeMap<u32, bool> = situation
-        .leading()
+    let mut nodes: BTreeMap<u32, bool> = health
+        .leader_status()
         .into_iter()
         .flat_map(member::followers)
         .map(|follower| (follower.node, follower.retain_all))
         .collect();
-    nodes.extend(situation.members.iter().map(|view| (view.node, view.retain_all)));
-    let replicators = situation
+    nodes.extend(health.members.iter().map(|view| (view.node, view.retain_all)));
+    let replicators = health
         .members
         .iter()
         .filter_map(|view| Some((view.node, member::replicator_retains_all(view)?)));
@@ -114,7 +110,7 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
         };
         let nodes = with(&nodes);
         let replicators = with(&replicators);
-        let noun = words::either(replicators.len(), "replicator", "replicators");
+        let noun = words::pluralize(replicators.len(), "replicator", "replicators");
         let parts = [
             (!nodes.is_empty()).then(|| words::nodes(&nodes)),
             (!replicators.is_empty()).then(|| format!("the {noun} of {}", words::nodes(&replicators))),
@@ -128,9 +124,9 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
         with_flag?, without_flag?
     );
     let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
-    Some(Finding {
-        problem: Problem::RetentionDiffers,
-        impact: Impact::Notice,
+    Some(HealthFinding {
+        problem: FindingKind::RetentionDiffers,
+        impact: FindingImpact::Notice,
         nodes: nodes.keys().copied().filter(lacks_it).collect(),
         cause,
         consequence:
@@ -140,13 +136,13 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-fn clocks(situation: &Situation<'_>) -> Option<Finding> {
-    let offsets = situation
-        .leading()
+fn clocks(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let offsets = health
+        .leader_status()
         .into_iter()
         .flat_map(member::followers)
         .filter_map(|follower| Some((follower.clock_offset_micros?, follower.node)));
-    let mut offsets: Vec<(i64, u32)> = offsets.chain([(0, situation.leading()?.node)]).collect();
+    let mut offsets: Vec<(i64, u32)> = offsets.chain([(0, health.leader_status()?.node)]).collect();
     offsets.sort_unstable();
     let &(median, _) = offsets.get((offsets.len() - 1) / 2)?;
     offsets.retain(|(offset, _)| offset.abs_diff(median) > CLOCK_OFFSET_MAX_MICROS);
@@ -158,9 +154,9 @@ fn clocks(situation: &Situation<'_>) -> Option<Finding> {
         )
     });
     let described: Vec<String> = described.collect();
-    (!offsets.is_empty()).then(|| Finding {
-        problem: Problem::ClocksDiffer,
-        impact: Impact::Notice,
+    (!offsets.is_empty()).then(|| HealthFinding {
+        problem: FindingKind::ClocksDiffer,
+        impact: FindingImpact::Notice,
         nodes: offsets.iter().map(|(_, node)| *node).collect(),
         cause: format!("The clocks of the members differ: {}", words::list(&described)),
         consequence: "Operations get the median time of a majority, which is wrong if too many clocks are, and it never goes back".to_owned(),
@@ -173,11 +169,11 @@ mod tests {
     use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, MemberProgress, NodeStatus};
 
     use super::*;
-    use crate::observation::Observation;
+    use crate::observation::NodeObservation;
     use crate::tests::fixture::{ADVICE, changed, replicator};
 
     /// Five members at feature level 3 that keep everything, of which node 1 leads.
-    fn cluster(change: impl Fn(&mut NodeStatus)) -> Vec<Observation> {
+    fn cluster(change: impl Fn(&mut NodeStatus)) -> Vec<NodeObservation> {
         let member = |view: &mut NodeStatus| {
             view.feature_level = 3;
             view.feature_level_max = 3;
@@ -191,8 +187,8 @@ mod tests {
         (1..=5).map(|node| changed(node, member)).collect()
     }
 
-    fn found(nodes: &[Observation]) -> Vec<(Problem, Vec<u32>)> {
-        let findings = crate::findings(&Situation::new(nodes), ADVICE);
+    fn found(nodes: &[NodeObservation]) -> Vec<(FindingKind, Vec<u32>)> {
+        let findings = crate::findings(&ClusterHealth::new(nodes), ADVICE);
         findings
             .into_iter()
             .map(|finding| (finding.problem, finding.nodes))
@@ -207,8 +203,8 @@ mod tests {
             replicator(view).retain_all = view.node < 4;
             replicator(view).feature_level_max = if view.node == 5 { 0 } else { 3 };
         });
-        assert_eq!(found(&nodes), [(Problem::RetentionDiffers, vec![2, 4])]);
-        let cause = retention(&Situation::new(&nodes)).unwrap().cause;
+        assert_eq!(found(&nodes), [(FindingKind::RetentionDiffers, vec![2, 4])]);
+        let cause = retention(&ClusterHealth::new(&nodes)).unwrap().cause;
         assert!(
             cause.ends_with("but not on node 2 and on the replicator of node 4"),
             "{cause}"
@@ -227,7 +223,7 @@ mod tests {
                 }];
             }
         });
-        assert_eq!(found(&nodes), [(Problem::OldReplicator, vec![3])]);
+        assert_eq!(found(&nodes), [(FindingKind::OldReplicator, vec![3])]);
     }
 
     #[test]
@@ -250,7 +246,7 @@ mod tests {
                 view.progress = followers.collect();
             });
             let expected: Vec<_> = expected
-                .map(|node| (Problem::ClocksDiffer, vec![node]))
+                .map(|node| (FindingKind::ClocksDiffer, vec![node]))
                 .into_iter()
                 .collect();
             assert_eq!(found(&nodes), expected);
@@ -259,7 +255,7 @@ mod tests {
 
     #[test]
     fn notes_say_where_history_begins_and_what_holds_the_level_back() {
-        let notes_of = |change: &dyn Fn(&mut NodeStatus)| notes(&Situation::new(&cluster(change)));
+        let notes_of = |change: &dyn Fn(&mut NodeStatus)| notes(&ClusterHealth::new(&cluster(change)));
         assert_eq!(notes_of(&|view| view.retain_all = false), [""; 0]);
         assert_eq!(
             notes_of(&|view| replicator(view).first_index = if view.node == 5 { 70 } else { 1 }),
@@ -300,7 +296,7 @@ mod tests {
                     });
                     replicator(view).directory_feature_level = if view.node == 2 { level } else { 3 };
                 });
-                let note = level_note(&Situation::new(&nodes)).unwrap();
+                let note = level_note(&ClusterHealth::new(&nodes)).unwrap();
                 assert!(note.contains(expected), "{note}");
                 assert_eq!(note.contains("can be undone"), level == 3, "{note}");
             }

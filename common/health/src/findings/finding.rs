@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "the sentences of its finding describe each")]
-pub enum Problem {
+pub enum FindingKind {
     Tls,
     NoAnswer,
     NotFormed,
@@ -76,7 +76,7 @@ pub enum Problem {
     ConsumerBehind,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for FindingKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
     }
@@ -85,8 +85,8 @@ impl fmt::Display for Problem {
 /// The effect of a problem on clients.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub enum Impact {
-    /// Submissions wait or are refused.
+pub enum FindingImpact {
+    /// Submissions wait or are rejected.
     Unavailable,
     /// A member or an address does not work as it should.
     Degraded,
@@ -98,11 +98,11 @@ pub enum Impact {
 
 /// A problem. Each text is a sentence without its period.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
-pub struct Finding {
+pub struct HealthFinding {
     /// The kind of the problem.
-    pub problem: Problem,
+    pub problem: FindingKind,
     /// The effect of the problem on clients.
-    pub impact: Impact,
+    pub impact: FindingImpact,
     /// Numbers of the nodes that have the problem, as far as they are known.
     pub nodes: Vec<u32>,
     /// A sentence that says what is wrong.
@@ -113,7 +113,7 @@ pub struct Finding {
     pub next: String,
 }
 
-impl Finding {
+impl HealthFinding {
     /// The three sentences, on a line each.
     pub fn render(&self) -> String {
         format!("{}.\n  {}.\n  Next: {}.", self.cause, self.consequence, self.next)

@@ -1,18 +1,14 @@
-//! Members that lack history or have a damaged chunk, and the number and size of the copies.
+//! Members that lack history or have a damaged chunk, and the number and size of the replicas.
 
 use raftlog_proto::v1::{HistoryState, KeptHistory, NodeStatus};
 
-use super::{Advice, Finding, Impact, Problem};
-use crate::{Copies, history, member, situation::Situation, words};
+use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
+use crate::{HistoryReplicas, cluster_health::ClusterHealth, history, member, words};
 
-pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
-    let copies = situation.copies();
+pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
+    let copies = health.history_replicas();
     let mut findings = Vec::from_iter(lost(&copies));
-    for status in situation
-        .members
-        .iter()
-        .filter(|status| !member::is_removed(status))
-    {
+    for status in health.members.iter().filter(|status| !member::is_removed(status)) {
         let replacement = replacement(status, &copies, advice);
         findings.extend(damaged(status, &replacement));
         findings.extend(incomplete(status, &replacement));
@@ -20,7 +16,7 @@ pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding
     findings
 }
 
-fn lost(copies: &Copies<'_>) -> Option<Finding> {
+fn lost(copies: &HistoryReplicas<'_>) -> Option<HealthFinding> {
     if !copies.is_lost() {
         return None;
     }
@@ -41,9 +37,9 @@ fn lost(copies: &Copies<'_>) -> Option<Finding> {
             ),
         )
     };
-    Some(Finding {
-        problem: Problem::HistoryLost,
-        impact: Impact::Degraded,
+    Some(HealthFinding {
+        problem: FindingKind::HistoryLost,
+        impact: FindingImpact::Degraded,
         nodes: Vec::new(),
         cause: cause.to_owned(),
         consequence: "Reads of the missing operations fail, and members that lack them are not ready"
@@ -56,7 +52,7 @@ fn lost(copies: &Copies<'_>) -> Option<Finding> {
 }
 
 /// How to give a member the history again. A replicator that keeps its directory would also keep its damage.
-fn replacement(status: &NodeStatus, copies: &Copies<'_>, advice: Advice) -> String {
+fn replacement(status: &NodeStatus, copies: &HistoryReplicas<'_>, advice: DeploymentAdvice) -> String {
     let node = status.node;
     if copies.whole().iter().all(|whole| *whole == node) {
         return format!(
@@ -64,7 +60,7 @@ fn replacement(status: &NodeStatus, copies: &Copies<'_>, advice: Advice) -> Stri
              docs/operating/history.md"
         );
     }
-    match (advice.of_the_operator)(&status.client_address) {
+    match (advice.when_operator_managed)(&status.client_address) {
         Some(operator) => {
             format!(
                 "while all other pods are ready, delete the PVC of node {node} and then its pod; {operator}"
@@ -77,7 +73,7 @@ fn replacement(status: &NodeStatus, copies: &Copies<'_>, advice: Advice) -> Stri
     }
 }
 
-fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
+fn damaged(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
     let kept = history::kept(status).filter(|_| history::is_damaged(status))?;
     let first = kept.damaged_first;
     let last = kept.damaged_last;
@@ -86,9 +82,9 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
     } else {
         "Reads of these operations fail there"
     };
-    Some(Finding {
-        problem: Problem::ChunkDamaged,
-        impact: Impact::Degraded,
+    Some(HealthFinding {
+        problem: FindingKind::ChunkDamaged,
+        impact: FindingImpact::Degraded,
         nodes: vec![status.node],
         cause: format!(
             "The replicator of node {} has a damaged or missing chunk: {}, with the operations {first} to {last}",
@@ -102,13 +98,13 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
     })
 }
 
-fn incomplete(status: &NodeStatus, replacement: &str) -> Option<Finding> {
+fn incomplete(status: &NodeStatus, replacement: &str) -> Option<HealthFinding> {
     let history = status.history?;
     let node = status.node;
     let reached = history.copied_through;
     let (problem, cause, next) = match history.state() {
         HistoryState::Copying => (
-            Problem::HistoryCopying,
+            FindingKind::HistoryCopying,
             format!(
                 "Node {node} copies the history, and has reached operation {reached} of {}",
                 history.copy_target
@@ -116,14 +112,14 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<Finding> {
             "wait with `raftctl health --wait`".to_owned(),
         ),
         HistoryState::CopyStalled => (
-            Problem::HistoryLacking,
+            FindingKind::HistoryLacking,
             format!("Node {node} lacks the history after operation {reached}, and no other member sends it"),
             format!(
                 "check that node {node} reaches a member that has it; if the copy does not continue, {replacement}"
             ),
         ),
         HistoryState::Lacking => (
-            Problem::HistoryLacking,
+            FindingKind::HistoryLacking,
             format!("The replicator of node {node} lacks a part of the history, or does not keep it"),
             format!(
                 "start that replicator with --retain-all and its own directory; if that does not help, {replacement}"
@@ -131,9 +127,9 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<Finding> {
         ),
         _ => return None,
     };
-    Some(Finding {
+    Some(HealthFinding {
         problem,
-        impact: Impact::Degraded,
+        impact: FindingImpact::Degraded,
         nodes: vec![node],
         cause,
         consequence: "The member is not ready, and counts as no copy of the history".to_owned(),
@@ -141,10 +137,10 @@ fn incomplete(status: &NodeStatus, replacement: &str) -> Option<Finding> {
     })
 }
 
-/// The number of copies and their size, from the feature level on at which history moves.
-pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
-    let copies = situation.copies();
-    if situation.feature_level() < Some(history::CHUNKS_LEVEL) || copies.first_index().is_none() {
+/// The number of replicas and their size, from the feature level at which history moves to the replicators.
+pub(super) fn notes(health: &ClusterHealth<'_>) -> Vec<String> {
+    let copies = health.history_replicas();
+    if health.feature_level() < Some(history::CHUNKS_LEVEL) || copies.first_index().is_none() {
         return Vec::new();
     }
     let whole = copies.whole().len();
@@ -154,24 +150,24 @@ pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
     };
     let count = format!(
         "{whole} of {} {} the whole history{unknown}",
-        words::count(situation.configuration.len() as u64, "member"),
-        words::either(whole, "has", "have"),
+        words::count(health.configuration.len() as u64, "member"),
+        words::pluralize(whole, "has", "have"),
     );
     std::iter::once(count)
-        .chain(size_note(situation))
-        .chain(scrub_note(situation))
-        .chain(erasure_note(situation))
+        .chain(size_note(health))
+        .chain(scrub_note(health))
+        .chain(erasure_note(health))
         .collect()
 }
 
 /// Says when the chunks were last checked, because later damage is not known.
-fn scrub_note(situation: &Situation<'_>) -> Option<String> {
-    let times = situation
+fn scrub_note(health: &ClusterHealth<'_>) -> Option<String> {
+    let times = health
         .members
         .iter()
         .filter_map(|status| Some((status.node, history::kept(status)?.scrub_time_micros)));
     let (nodes, times): (Vec<_>, Vec<_>) = times.filter(|(_, time)| *time > 0).unzip();
-    let oldest = words::moment(times.into_iter().min()?)?;
+    let oldest = words::rfc3339(times.into_iter().min()?)?;
     Some(format!(
         "The chunks of {} were last scrubbed at {oldest} or later; `raftctl verify` checks them now",
         words::nodes(&nodes)
@@ -179,8 +175,8 @@ fn scrub_note(situation: &Situation<'_>) -> Option<String> {
 }
 
 /// Describes the member that is furthest behind with erasures, if there are any.
-fn erasure_note(situation: &Situation<'_>) -> Option<String> {
-    let progress = situation.members.iter().filter_map(|status| {
+fn erasure_note(health: &ClusterHealth<'_>) -> Option<String> {
+    let progress = health.members.iter().filter_map(|status| {
         let kept = history::kept(status)?;
         Some((status.history?.erased_through, status.node, kept.last_erasure))
     });
@@ -201,8 +197,8 @@ fn erasure_note(situation: &Situation<'_>) -> Option<String> {
 }
 
 /// Describes the member whose history takes most space. During a migration, that member has most left to do.
-fn size_note(situation: &Situation<'_>) -> Option<String> {
-    let sizes = situation.members.iter().filter_map(|status| {
+fn size_note(health: &ClusterHealth<'_>) -> Option<String> {
+    let sizes = health.members.iter().filter_map(|status| {
         let kept = history::kept(status)?;
         let logs = kept.log_bytes.saturating_add(status.history?.node_log_bytes);
         Some((logs.saturating_add(kept.chunk_bytes), status.node, kept))

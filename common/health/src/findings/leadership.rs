@@ -2,58 +2,57 @@
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{Advice, Finding, Impact, Problem};
+use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
 use crate::{
+    cluster_health::{ClusterHealth, WriteAvailability},
     member::{self, reasons_except},
-    observation::Silence,
-    situation::{Situation, Writes},
+    observation::UnreachableReason,
     words,
 };
 
 /// A finding quotes at most this many failed connections, so that it stays short.
 const QUOTED_FAILURES_MAX: usize = 3;
 
-pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
-    if !situation.has_members() {
-        let finding = if situation.unformed.is_empty() {
-            no_answer(situation, advice)
+pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
+    if !health.has_members() {
+        let finding = if health.unformed.is_empty() {
+            no_response(health, advice)
         } else {
-            not_formed(situation, advice)
+            not_formed(health, advice)
         };
         return vec![finding];
     }
-    let without_leader = match situation.writes() {
-        Writes::NoLeader => Some(no_leader(situation, advice)),
-        Writes::NoMajority => Some(no_majority(situation, advice)),
-        Writes::Continue | Writes::Unknown | Writes::NoSpace(_) | Writes::Stalled => None,
+    let without_leader = match health.writes() {
+        WriteAvailability::NoLeader => Some(no_leader(health, advice)),
+        WriteAvailability::NoMajority => Some(no_majority(health, advice)),
+        WriteAvailability::Available
+        | WriteAvailability::Unknown
+        | WriteAvailability::NoSpace(_)
+        | WriteAvailability::Stalled => None,
     };
-    different_clusters(situation)
+    different_clusters(health)
         .into_iter()
         .chain(without_leader)
         .collect()
 }
 
-fn no_answer(situation: &Situation<'_>, advice: Advice) -> Finding {
+fn no_response(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
     let mut errors: Vec<&str> = Vec::new();
-    for node in situation.nodes {
+    for node in health.nodes {
         let error = node.error();
         if !errors.contains(&error) {
             errors.push(error);
         }
     }
-    let endpoints: Vec<&str> = situation
+    let endpoints: Vec<&str> = health.nodes.iter().map(|node| node.endpoint.as_str()).collect();
+    if health
         .nodes
         .iter()
-        .map(|node| node.endpoint.as_str())
-        .collect();
-    if situation
-        .nodes
-        .iter()
-        .any(|node| node.silence() == Some(Silence::Untrusted))
+        .any(|node| node.unreachable_reason() == Some(UnreachableReason::Untrusted))
     {
-        return Finding {
-            problem: Problem::Tls,
-            impact: Impact::Unavailable,
+        return HealthFinding {
+            problem: FindingKind::Tls,
+            impact: FindingImpact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "No connection to {} is accepted: {}",
@@ -66,9 +65,9 @@ fn no_answer(situation: &Situation<'_>, advice: Advice) -> Finding {
                     .to_owned(),
         };
     }
-    Finding {
-        problem: Problem::NoAnswer,
-        impact: Impact::Unavailable,
+    HealthFinding {
+        problem: FindingKind::NoAnswer,
+        impact: FindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
             "No node answers at {}: {}",
@@ -79,25 +78,25 @@ fn no_answer(situation: &Situation<'_>, advice: Advice) -> Finding {
             .to_owned(),
         next: format!(
             "check --endpoints and that the nodes are running{}",
-            (advice.without_answer)(&endpoints)
+            (advice.when_unreachable)(&endpoints)
         ),
     }
 }
 
-fn not_formed(situation: &Situation<'_>, advice: Advice) -> Finding {
-    let reasons = situation
+fn not_formed(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
+    let reasons = health
         .unformed
         .iter()
         .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
-    let next = if has_operator(&situation.unformed, advice) {
+    let next = if has_operator(&health.unformed, advice) {
         "`kubectl describe raft` shows whether the operator forms a new cluster, or has found the data of an earlier one lost"
     } else {
         "start all nodes, each with the others as --peer, and wait with `raftctl health --wait`"
     };
-    Finding {
-        problem: Problem::NotFormed,
-        impact: Impact::Unavailable,
-        nodes: numbers(&situation.unformed),
+    HealthFinding {
+        problem: FindingKind::NotFormed,
+        impact: FindingImpact::Unavailable,
+        nodes: numbers(&health.unformed),
         cause: format!(
             "There is no cluster yet: {}",
             reasons.collect::<Vec<_>>().join("; ")
@@ -107,19 +106,19 @@ fn not_formed(situation: &Situation<'_>, advice: Advice) -> Finding {
     }
 }
 
-fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
-    if situation.clusters.len() < 2 {
+fn different_clusters(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    if health.clusters.len() < 2 {
         return None;
     }
-    let answering = situation.nodes.iter().filter_map(|node| node.status.as_ref());
-    let own = situation.clusters.first()?;
-    let clusters: Vec<String> = situation.clusters.iter().map(|id| format!("{id:016x}")).collect();
+    let answering = health.nodes.iter().filter_map(|node| node.status.as_ref());
+    let own = health.clusters.first()?;
+    let clusters: Vec<String> = health.clusters.iter().map(|id| format!("{id:016x}")).collect();
     let others: Vec<&NodeStatus> = answering
         .filter(|view| view.cluster_id != 0 && view.cluster_id != *own)
         .collect();
-    Some(Finding {
-        problem: Problem::DifferentClusters,
-        impact: Impact::Degraded,
+    Some(HealthFinding {
+        problem: FindingKind::DifferentClusters,
+        impact: FindingImpact::Degraded,
         nodes: numbers(&others),
         cause: format!(
             "The addresses belong to different clusters: {}",
@@ -134,18 +133,21 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-/// The members of a cluster answer, and none of them leads.
-fn no_leader(situation: &Situation<'_>, advice: Advice) -> Finding {
-    let working = situation.working_voters();
-    let majority = situation.majority();
-    let is_isolated = |view: &NodeStatus| situation.voters.saturating_sub(view.unreachable.len()) < majority;
+/// The members of a cluster respond, and none of them leads.
+fn no_leader(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
+    let working = health.working_voters();
+    let majority = health.majority();
+    let is_isolated = |view: &NodeStatus| health.voters.saturating_sub(view.unreachable.len()) < majority;
     if working < majority {
-        no_majority(situation, advice)
-    } else if !situation.has_majority_without(|view| view.disk_stalled) {
-        let stalled: Vec<&NodeStatus> = situation.voters_here().filter(|view| view.disk_stalled).collect();
-        Finding {
-            problem: Problem::NoLeaderDisksStalled,
-            impact: Impact::Unavailable,
+        no_majority(health, advice)
+    } else if !health.has_majority_without(|view| view.disk_stalled) {
+        let stalled: Vec<&NodeStatus> = health
+            .reachable_voters()
+            .filter(|view| view.disk_stalled)
+            .collect();
+        HealthFinding {
+            problem: FindingKind::NoLeaderDisksStalled,
+            impact: FindingImpact::Unavailable,
             nodes: numbers(&stalled),
             cause: format!(
                 "There is no leader, because the disks of {} complete nothing",
@@ -156,39 +158,42 @@ fn no_leader(situation: &Situation<'_>, advice: Advice) -> Finding {
                 "look for errors of these disks with `dmesg` on their hosts; the nodes continue by themselves"
                     .to_owned(),
         }
-    } else if !situation.has_majority_without(is_isolated) {
-        let isolated: Vec<&NodeStatus> = situation.voters_here().filter(|view| is_isolated(view)).collect();
-        no_connection(situation, &isolated)
-    } else if let Some(leader) = situation.silent_leader {
-        Finding {
-            problem: Problem::LeaderSilent,
-            impact: Impact::Unavailable,
+    } else if !health.has_majority_without(is_isolated) {
+        let isolated: Vec<&NodeStatus> = health
+            .reachable_voters()
+            .filter(|view| is_isolated(view))
+            .collect();
+        no_connection(health, &isolated)
+    } else if let Some(leader) = health.unreachable_leader {
+        HealthFinding {
+            problem: FindingKind::LeaderSilent,
+            impact: FindingImpact::Unavailable,
             nodes: vec![leader],
-            cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", situation.term),
+            cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", health.term),
             consequence: "Unless only this host is cut off from it, writes wait until the others have elected a new leader".to_owned(),
             next: "wait with `raftctl health --wait --available`; if it does not end, check the network from here to that node".to_owned(),
         }
-    } else if situation.nodes.iter().any(|node| node.hidden.is_some()) {
-        Finding {
-            problem: Problem::NoLeaderKnown,
-            impact: Impact::Unavailable,
-            nodes: numbers(&situation.members),
+    } else if health.nodes.iter().any(|node| node.liveness_evidence.is_some()) {
+        HealthFinding {
+            problem: FindingKind::NoLeaderKnown,
+            impact: FindingImpact::Unavailable,
+            nodes: numbers(&health.members),
             cause: format!(
                 "No leader is known to {}, and the other members cannot be reached from here",
-                words::nodes(&numbers(&situation.members))
+                words::nodes(&numbers(&health.members))
             ),
             consequence: "Writes through this address wait, although the others may have a leader".to_owned(),
             next: "wait with `raftctl health --wait`; if it does not end, run `raftctl explain` where it reaches all members"
                 .to_owned(),
         }
     } else {
-        Finding {
-            problem: Problem::Election,
-            impact: Impact::Unavailable,
+        HealthFinding {
+            problem: FindingKind::Election,
+            impact: FindingImpact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "There is no leader in term {}: {working} of {} voters answer, and an election is under way",
-                situation.term, situation.voters
+                health.term, health.voters
             ),
             consequence: "Writes wait until a leader is elected, normally for less than a few seconds"
                 .to_owned(),
@@ -198,16 +203,16 @@ fn no_leader(situation: &Situation<'_>, advice: Advice) -> Finding {
     }
 }
 
-fn no_majority(situation: &Situation<'_>, advice: Advice) -> Finding {
-    let working = situation.working_voters();
-    let majority = situation.majority();
+fn no_majority(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
+    let working = health.working_voters();
+    let majority = health.majority();
     let missing = majority - working;
-    let recovery = if has_operator(&situation.members, advice) {
+    let recovery = if has_operator(&health.members, advice) {
         "follow 'Lost majority' in docs/operating/recovery.md, which the operator never does by itself"
     } else {
         "`raft-node recover --data-dir DIRECTORY --as-single-voter --dry-run` shows what a remaining node holds"
     };
-    let (consequence, next) = match situation.lost_majority() {
+    let (consequence, next) = match health.lost_majority() {
         Some(lost) => (
             format!(
                 "No leader can be elected without the data of {}, and committed operations that no other member has received are lost with them",
@@ -220,37 +225,37 @@ fn no_majority(situation: &Situation<'_>, advice: Advice) -> Finding {
             format!("start {missing} or more of the missing nodes; only if their disks are permanently lost, {recovery}"),
         ),
     };
-    Finding {
-        problem: Problem::NoMajority,
-        impact: Impact::Unavailable,
+    HealthFinding {
+        problem: FindingKind::NoMajority,
+        impact: FindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
             "{}, because only {working} of {} voters {}, and a majority needs {majority}",
-            if situation.leader.is_some() {
+            if health.leader.is_some() {
                 "The leader cannot commit"
             } else {
                 "There is no leader"
             },
-            situation.voters,
-            words::either(working, "answers", "answer"),
+            health.voters,
+            words::pluralize(working, "answers", "answer"),
         ),
         consequence,
         next,
     }
 }
 
-fn has_operator(views: &[&NodeStatus], advice: Advice) -> bool {
+fn has_operator(views: &[&NodeStatus], advice: DeploymentAdvice) -> bool {
     views
         .iter()
-        .any(|view| (advice.of_the_operator)(&view.client_address).is_some())
+        .any(|view| (advice.when_operator_managed)(&view.client_address).is_some())
 }
 
-fn no_connection(situation: &Situation<'_>, isolated: &[&NodeStatus]) -> Finding {
+fn no_connection(health: &ClusterHealth<'_>, isolated: &[&NodeStatus]) -> HealthFinding {
     let failures = isolated.iter().copied().flat_map(member::failed_connections);
     let failures: Vec<String> = failures.take(QUOTED_FAILURES_MAX).collect();
-    Finding {
-        problem: Problem::NoLeaderDisconnected,
-        impact: Impact::Unavailable,
+    HealthFinding {
+        problem: FindingKind::NoLeaderDisconnected,
+        impact: FindingImpact::Unavailable,
         nodes: numbers(isolated),
         cause: format!(
             "There is no leader, because the nodes cannot reach each other: {}",
@@ -258,8 +263,8 @@ fn no_connection(situation: &Situation<'_>, isolated: &[&NodeStatus]) -> Finding
         ),
         consequence: format!(
             "No node gets the votes of {} of {} voters, so all writes wait",
-            situation.majority(),
-            situation.voters
+            health.majority(),
+            health.voters
         ),
         next: "check the network between the nodes, and the addresses that `raftctl status -o yaml` shows as peer_address"
             .to_owned(),

@@ -1,15 +1,15 @@
-//! The time of the log, compared with the wall clocks of the members.
+//! Log time, compared with the wall clocks of the members.
 
-use super::{Finding, Impact, Problem};
-use crate::{situation::Situation, words};
+use super::{FindingImpact, FindingKind, HealthFinding};
+use crate::{cluster_health::ClusterHealth, words};
 
 /// Smaller offsets come from the delay of messages, and end within seconds.
 const OFFSET_MIN_MICROS: u64 = 3_000_000;
 /// A larger offset makes the cluster unhealthy, and raises the alert `RaftLogTimeOff`.
 const OFFSET_MAX_MICROS: u64 = 60_000_000;
 
-pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
-    let offset = situation.leading()?.log_time_offset_micros?;
+pub(super) fn finding(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let offset = health.leader_status()?.log_time_offset_micros?;
     let size = offset.unsigned_abs();
     if size < OFFSET_MIN_MICROS {
         return None;
@@ -17,26 +17,26 @@ pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
     let time = words::time(size / words::MICROS_PER_MILLI);
     let (problem, cause, consequence, next) = if offset > 0 {
         (
-            Problem::LogTimeAhead,
+            FindingKind::LogTimeAhead,
             format!("The time of the log is {time} ahead of the members' clocks"),
             "New operations get a time in the future, because it never goes back. Timers continue, up to a ninth slower, until the clocks have caught up",
             "check the clocks of the hosts with `timedatectl`, and correct them if they are behind; if they are right, they were ahead earlier, and the log loses a tenth of the time that passes",
         )
     } else {
         (
-            Problem::LogTimeBehind,
+            FindingKind::LogTimeBehind,
             format!("The members' clocks have jumped, and the time of the log is {time} behind them"),
             "Operations and timers continue with the earlier time. The log follows the clocks within 20 minutes, and cannot go back then",
             "check the clocks of the hosts with `timedatectl` now; if they are wrong, correct them, and restart no node before that",
         )
     };
-    Some(Finding {
+    Some(HealthFinding {
         problem,
         // A restart does not help, and makes the log follow a jump. So the health check of a container must not fail.
         impact: if size > OFFSET_MAX_MICROS {
-            Impact::Execution
+            FindingImpact::Execution
         } else {
-            Impact::Notice
+            FindingImpact::Notice
         },
         nodes: Vec::new(),
         cause,
@@ -55,14 +55,17 @@ mod tests {
         for (seconds, expected) in [
             (2, None),
             (-2, None),
-            (30, Some((Problem::LogTimeAhead, Impact::Notice))),
-            (86_400, Some((Problem::LogTimeAhead, Impact::Execution))),
-            (-61, Some((Problem::LogTimeBehind, Impact::Execution))),
+            (30, Some((FindingKind::LogTimeAhead, FindingImpact::Notice))),
+            (
+                86_400,
+                Some((FindingKind::LogTimeAhead, FindingImpact::Execution)),
+            ),
+            (-61, Some((FindingKind::LogTimeBehind, FindingImpact::Execution))),
         ] {
             let nodes = with([changed(1, |view| {
                 view.log_time_offset_micros = Some(seconds * 1_000_000);
             })]);
-            let findings = crate::findings(&Situation::new(&nodes), ADVICE);
+            let findings = crate::findings(&ClusterHealth::new(&nodes), ADVICE);
             let found = findings.first().map(|finding| (finding.problem, finding.impact));
             assert_eq!(found, expected, "{seconds}");
         }

@@ -1,156 +1,149 @@
-//! Why members do not answer, or are not ready.
+//! Why members are unreachable, or not ready.
 
 use raftlog_proto::v1::{NodeStatus, NotReadyKind, UnreachableMember};
 
-use super::{Advice, Finding, Impact, Problem};
+use super::{DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
 use crate::{
+    cluster_health::ClusterHealth,
     history,
     member::{self, has_old_replicator, hears_leader, reasons_except},
-    observation::{Observation, Silence},
-    situation::Situation,
+    observation::{NodeObservation, UnreachableReason},
     words,
 };
 
-pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
-    let mut findings = silent(situation);
-    findings.extend(
-        situation
-            .members
-            .iter()
-            .filter_map(|view| not_ready(view, advice)),
-    );
-    findings.extend(
-        situation
-            .unformed
-            .iter()
-            .map(|view| not_added(view, situation, advice)),
-    );
-    findings.extend(deposed(situation));
-    findings.extend(out_of_reach(situation));
+pub(super) fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
+    let mut findings = unreachable_nodes(health);
+    findings.extend(health.members.iter().filter_map(|view| not_ready(view, advice)));
+    findings.extend(health.unformed.iter().map(|view| not_added(view, health, advice)));
+    findings.extend(deposed(health));
+    findings.extend(unreachable_from_leader(health));
     findings
 }
 
-/// The kinds of silence that get a finding each, in the order of the report.
-const SILENCES: [Silence; 5] = [
-    Silence::Refused,
-    Silence::TimedOut,
-    Silence::OtherNode,
-    Silence::Pod,
-    Silence::Failed,
+/// The reasons for being unreachable that get a finding each, in the order of the report.
+const UNREACHABLE_REASONS: [UnreachableReason; 5] = [
+    UnreachableReason::ConnectionRefused,
+    UnreachableReason::TimedOut,
+    UnreachableReason::OtherNode,
+    UnreachableReason::NoPortForward,
+    UnreachableReason::Failed,
 ];
 
-fn silence(node: &Observation) -> Option<Silence> {
-    match node.silence()? {
+fn unreachable_reason(node: &NodeObservation) -> Option<UnreachableReason> {
+    match node.unreachable_reason()? {
         // While other nodes accept the same credentials, the message of the error is the best advice.
-        Silence::Untrusted => Some(Silence::Failed),
+        UnreachableReason::Untrusted => Some(UnreachableReason::Failed),
         kind => Some(kind),
     }
 }
 
-fn problem(kind: Silence) -> Problem {
+fn problem(kind: UnreachableReason) -> FindingKind {
     match kind {
-        Silence::Refused => Problem::NotRunning,
-        Silence::TimedOut => Problem::NotResponding,
-        Silence::OtherNode => Problem::WrongAddress,
-        Silence::Pod | Silence::Untrusted | Silence::Failed => Problem::Unreachable,
+        UnreachableReason::ConnectionRefused => FindingKind::NotRunning,
+        UnreachableReason::TimedOut => FindingKind::NotResponding,
+        UnreachableReason::OtherNode => FindingKind::WrongAddress,
+        UnreachableReason::NoPortForward | UnreachableReason::Untrusted | UnreachableReason::Failed => {
+            FindingKind::Unreachable
+        }
     }
 }
 
-fn silent(situation: &Situation<'_>) -> Vec<Finding> {
+fn unreachable_nodes(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     // The leader hears from members that cannot be reached from here, for example through a port-forward.
-    let silent = situation.nodes.iter().filter(|node| {
+    let silent = health.nodes.iter().filter(|node| {
         node.status.is_none()
-            && node.hidden.is_none()
-            && (silence(node) == Some(Silence::OtherNode) || !situation.answers_leader(node))
+            && node.liveness_evidence.is_none()
+            && (unreachable_reason(node) == Some(UnreachableReason::OtherNode)
+                || !health.responds_to_leader(node))
     });
-    let is_explained = |node: &&Observation| {
+    let is_explained = |node: &&NodeObservation| {
         node.unreachable_node
-            .is_some_and(|node| situation.has_lost_data(node))
+            .is_some_and(|node| health.has_lost_data(node))
     };
-    let silent: Vec<&Observation> = silent.filter(|node| !is_explained(node)).collect();
-    let all_voters_answer = situation.working_voters() >= situation.voters;
+    let silent: Vec<&NodeObservation> = silent.filter(|node| !is_explained(node)).collect();
+    let all_voters_response = health.working_voters() >= health.voters;
     let of_kind = |kind| {
-        let nodes: Vec<&Observation> = silent
+        let nodes: Vec<&NodeObservation> = silent
             .iter()
             .copied()
-            .filter(|node| silence(node) == Some(kind))
+            .filter(|node| unreachable_reason(node) == Some(kind))
             .collect();
-        (!nodes.is_empty()).then(|| describe(kind, &nodes, situation, all_voters_answer))
+        (!nodes.is_empty()).then(|| describe(kind, &nodes, health, all_voters_response))
     };
-    SILENCES.into_iter().filter_map(of_kind).collect()
+    UNREACHABLE_REASONS.into_iter().filter_map(of_kind).collect()
 }
 
 fn describe(
-    kind: Silence,
-    nodes: &[&Observation],
-    situation: &Situation<'_>,
-    all_voters_answer: bool,
-) -> Finding {
+    kind: UnreachableReason,
+    nodes: &[&NodeObservation],
+    health: &ClusterHealth<'_>,
+    all_voters_response: bool,
+) -> HealthFinding {
     let numbers: Vec<u32> = nodes.iter().filter_map(|node| node.unreachable_node).collect();
     let names: Vec<String> = nodes.iter().map(|node| name(node)).collect();
-    let names = words::sentence(&words::list(&names));
+    let names = words::capitalize(&words::list(&names));
     let error = nodes.first().map_or("no answer", |node| node.error());
-    let is_are = words::either(nodes.len(), "is", "are");
+    let is_are = words::pluralize(nodes.len(), "is", "are");
     let (cause, next) = match kind {
-        Silence::Refused => (
+        UnreachableReason::ConnectionRefused => (
             format!("{names} {is_are} not running: nothing listens there"),
-            if situation.working_voters() < situation.majority() {
+            if health.working_voters() < health.majority() {
                 "start it again with its data: without a majority, no member can be replaced"
             } else {
                 "start it again; a node that lost its disk is replaced with `raftctl member replace NODE`"
             },
         ),
-        Silence::TimedOut => (
+        UnreachableReason::TimedOut => (
             format!(
                 "{names} {} not respond: the process is paused or overloaded, or the network drops its packets ({error})",
-                words::either(nodes.len(), "does", "do")
+                words::pluralize(nodes.len(), "does", "do")
             ),
             "run `ps -C raft-node -o pid,stat,args` on its host: a process with state T is paused, and `kill -CONT PID` continues it",
         ),
-        Silence::OtherNode => (
+        UnreachableReason::OtherNode => (
             format!("{names} cannot be found at the address that it advertises: another node answers there"),
             "correct --advertise of the node, and compare the addresses in `raftctl member list`",
         ),
-        Silence::Pod => (
+        UnreachableReason::NoPortForward => (
             format!("{names} cannot be reached: the pod is missing, does not run, or is cut off"),
             "`kubectl describe raft` shows the reason that the operator sees, and `kubectl describe pod` the events of the pod",
         ),
-        Silence::Untrusted | Silence::Failed if !numbers.is_empty() => (
+        UnreachableReason::Untrusted | UnreachableReason::Failed if !numbers.is_empty() => (
             format!("{names} cannot be reached: {error}"),
             "check that its host or pod runs, and the network to it",
         ),
-        Silence::Untrusted | Silence::Failed => (
+        UnreachableReason::Untrusted | UnreachableReason::Failed => (
             format!("{names} cannot be used: {error}"),
             "check the address in --endpoints, and that a node listens there: `raftctl status`",
         ),
     };
     // An address with a node number belongs to a member, such as a learner.
-    if all_voters_answer && numbers.is_empty() {
-        return Finding {
-            problem: Problem::WrongEndpoint,
-            impact: Impact::Degraded,
+    if all_voters_response && numbers.is_empty() {
+        return HealthFinding {
+            problem: FindingKind::WrongEndpoint,
+            impact: FindingImpact::Degraded,
             nodes: numbers,
             cause,
             consequence: format!(
                 "All {} voters answer elsewhere, so the cluster lacks nothing",
-                situation.voters
+                health.voters
             ),
             next:
                 "remove the address from --endpoints, or correct it; `raftctl member list` shows the members"
                     .to_owned(),
         };
     }
-    Finding {
+    HealthFinding {
         problem: problem(kind),
-        impact: Impact::Degraded,
+        impact: FindingImpact::Degraded,
         nodes: numbers,
         cause,
-        consequence: situation.effect_on_writes(),
+        consequence: health.effect_on_writes(),
         next: next.to_owned(),
     }
 }
 
-fn name(node: &Observation) -> String {
+fn name(node: &NodeObservation) -> String {
     match node.unreachable_node {
         Some(number) => format!("node {number} at {}", node.endpoint),
         None => format!("the node at {}", node.endpoint),
@@ -158,7 +151,7 @@ fn name(node: &Observation) -> String {
 }
 
 /// The reasons that no other rule explains.
-fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
+fn not_ready(view: &NodeStatus, advice: DeploymentAdvice) -> Option<HealthFinding> {
     let others = reasons_except(
         view,
         &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
@@ -169,7 +162,7 @@ fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
         return None;
     }
     let next = if was_removed {
-        (advice.of_the_operator)(&view.client_address).unwrap_or_else(|| {
+        (advice.when_operator_managed)(&view.client_address).unwrap_or_else(|| {
             format!(
                 "stop node {} permanently, or start it again and run `raftctl member add {}`",
                 view.node, view.client_address
@@ -181,13 +174,13 @@ fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
             view.node
         )
     };
-    Some(Finding {
+    Some(HealthFinding {
         problem: if was_removed {
-            Problem::Removed
+            FindingKind::Removed
         } else {
-            Problem::NotReady
+            FindingKind::NotReady
         },
-        impact: Impact::Degraded,
+        impact: FindingImpact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not ready: {others}", view.node),
         consequence: "Until then, clients and load balancers should use the other nodes".to_owned(),
@@ -195,16 +188,16 @@ fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
     })
 }
 
-fn follows(view: &NodeStatus, situation: &Situation<'_>) -> bool {
-    member::leader(view) == situation.leader && hears_leader(view)
+fn follows(view: &NodeStatus, health: &ClusterHealth<'_>) -> bool {
+    member::leader(view) == health.leader && hears_leader(view)
 }
 
 /// A node without a cluster, while others have a cluster.
-fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Finding {
-    if let Some(member) = situation.working_namesake(view) {
-        return Finding {
-            problem: Problem::DuplicateId,
-            impact: Impact::Degraded,
+fn not_added(view: &NodeStatus, health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> HealthFinding {
+    if let Some(member) = health.working_member_with_same_number(view) {
+        return HealthFinding {
+            problem: FindingKind::DuplicateId,
+            impact: FindingImpact::Degraded,
             nodes: vec![view.node],
             cause: format!("A second process uses --id {}, which belongs to the member at {}", view.node, member.client_address),
             consequence: "That member works; the second process is not a member, and stores and executes nothing".to_owned(),
@@ -212,17 +205,17 @@ fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Fi
                 .to_owned(),
         };
     }
-    if situation.has_lost_data(view.node) {
-        return Finding {
-            problem: Problem::DataLost,
-            impact: Impact::Degraded,
+    if health.has_lost_data(view.node) {
+        return HealthFinding {
+            problem: FindingKind::DataLost,
+            impact: FindingImpact::Degraded,
             nodes: vec![view.node],
             cause: format!(
                 "Node {} has started without its data, so it is no longer the member that the others know",
                 view.node
             ),
-            consequence: situation.effect_on_writes(),
-            next: if situation.working_voters() < situation.majority() {
+            consequence: health.effect_on_writes(),
+            next: if health.working_voters() < health.majority() {
                 "start it with its earlier data directory or volume: without a majority, no member can be replaced".to_owned()
             } else {
                 format!(
@@ -233,32 +226,32 @@ fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Fi
         };
     }
     let reason = reasons_except(view, &[]);
-    Finding {
-        problem: Problem::NotAdded,
-        impact: Impact::Degraded,
+    HealthFinding {
+        problem: FindingKind::NotAdded,
+        impact: FindingImpact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
         consequence: "It stores and executes nothing".to_owned(),
-        next: (advice.of_the_operator)(&view.client_address)
+        next: (advice.when_operator_managed)(&view.client_address)
             .unwrap_or_else(|| format!("run `raftctl member add {}`", view.client_address)),
     }
 }
 
 /// A node that does not follow the latest leader yet. Nodes that hear from no leader at all are explained by that.
-fn deposed(situation: &Situation<'_>) -> Option<Finding> {
-    let leader = situation.leader?;
-    let behind = situation.nodes_with(|view| !follows(view, situation) && !member::is_removed(view));
+fn deposed(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let leader = health.leader?;
+    let behind = health.nodes_with(|view| !follows(view, health) && !member::is_removed(view));
     if behind.is_empty() {
         return None;
     }
-    let verb = words::either(behind.len(), "does", "do");
-    Some(Finding {
-        problem: Problem::WithoutLeader,
-        impact: Impact::Degraded,
+    let verb = words::pluralize(behind.len(), "does", "do");
+    Some(HealthFinding {
+        problem: FindingKind::WithoutLeader,
+        impact: FindingImpact::Degraded,
         cause: format!(
             "{} {verb} not hear from node {leader}, which leads term {}",
-            words::sentence(&words::nodes(&behind)),
-            situation.term
+            words::capitalize(&words::nodes(&behind)),
+            health.term
         ),
         nodes: behind,
         consequence: "Requests to it wait or are refused until it follows the leader".to_owned(),
@@ -268,26 +261,26 @@ fn deposed(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-/// Members that answer here, but not the leader.
-fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
-    let leaders = situation
+/// Members that respond to the caller, but not to the leader.
+fn unreachable_from_leader(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
+    let leaders = health
         .members
         .iter()
-        .filter(|view| Some(view.node) == situation.leader);
+        .filter(|view| Some(view.node) == health.leader);
     let failures = leaders.flat_map(|leader| leader.unreachable.iter());
     let answering = failures.filter(|failure| {
-        let mut members = situation.members.iter();
-        members.any(|view| view.member_id == failure.member_id && !follows(view, situation))
+        let mut members = health.members.iter();
+        members.any(|view| view.member_id == failure.member_id && !follows(view, health))
     });
-    let finding = |failure: &UnreachableMember| Finding {
-        problem: Problem::Disconnected,
-        impact: Impact::Degraded,
+    let finding = |failure: &UnreachableMember| HealthFinding {
+        problem: FindingKind::Disconnected,
+        impact: FindingImpact::Degraded,
         nodes: vec![failure.node],
         cause: format!(
             "The leader cannot reach node {} at {}: {}",
             failure.node, failure.peer_address, failure.message
         ),
-        consequence: situation.effect_on_writes(),
+        consequence: health.effect_on_writes(),
         next: "check the network, and the peer_address that `raftctl status -o yaml` shows for the node"
             .to_owned(),
     };

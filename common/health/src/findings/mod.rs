@@ -1,4 +1,4 @@
-//! Says what is wrong with a cluster, what follows from it, and what to do. `raftctl health`, `raftctl explain` and the live page show
+//! Says what is wrong with a cluster, what follows from it, and what to do. `raftctl health`, `raftctl explain` and the web UI show
 //! the same findings. A problem that another finding explains gets no finding of its own.
 
 mod consumer_causes;
@@ -11,60 +11,60 @@ mod leadership;
 mod log_time;
 mod members;
 mod parking;
+mod reachability;
 mod security;
-mod sight;
 mod space;
 mod state;
 
-pub use finding::{Finding, Impact, Problem};
+pub use finding::{FindingImpact, FindingKind, HealthFinding};
 
-use crate::situation::Situation;
+use crate::cluster_health::ClusterHealth;
 
 /// Next steps that depend on where a cluster runs, which the caller tells by its addresses.
 #[derive(Clone, Copy, Debug)]
-pub struct Advice {
-    /// The end of the sentence about these endpoints, none of which answers.
-    pub without_answer: fn(&[&str]) -> &'static str,
+pub struct DeploymentAdvice {
+    /// The end of the sentence about these endpoints, none of which responds.
+    pub when_unreachable: fn(&[&str]) -> &'static str,
     /// The next step for the node at this address, which is no member, if an operator manages it.
-    pub of_the_operator: fn(&str) -> Option<String>,
+    pub when_operator_managed: fn(&str) -> Option<String>,
 }
 
 /// The findings about the feature level, the history and the clocks.
-pub fn feature_findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
-    let mut findings = history::findings(situation, advice);
-    findings.extend(features::findings(situation));
-    findings.extend(log_time::finding(situation));
+pub fn feature_findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
+    let mut findings = history::findings(health, advice);
+    findings.extend(features::findings(health));
+    findings.extend(log_time::finding(health));
     findings
 }
 
 /// Facts that are worth knowing although nothing is wrong. Each is a sentence without its period.
-pub fn notes(situation: &Situation<'_>) -> Vec<String> {
+pub fn notes(health: &ClusterHealth<'_>) -> Vec<String> {
     [
-        sight::notes(situation),
-        features::notes(situation),
-        history::notes(situation),
+        reachability::notes(health),
+        features::notes(health),
+        history::notes(health),
     ]
     .concat()
 }
 
 /// All problems of the cluster, the most important first.
-pub fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
-    let mut findings = leadership::findings(situation, advice);
+pub fn findings(health: &ClusterHealth<'_>, advice: DeploymentAdvice) -> Vec<HealthFinding> {
+    let mut findings = leadership::findings(health, advice);
     // Without a cluster, the states of its members say nothing more.
-    if situation.has_members() {
-        findings.extend(members::findings(situation, advice));
-        findings.extend(sight::findings(situation));
-        findings.extend(space::findings(situation));
-        findings.extend(execution::findings(situation));
-        findings.extend(parking::findings(situation));
-        findings.extend(security::findings(situation));
-        findings.extend(feature_findings(situation, advice));
+    if health.has_members() {
+        findings.extend(members::findings(health, advice));
+        findings.extend(reachability::findings(health));
+        findings.extend(space::findings(health));
+        findings.extend(execution::findings(health));
+        findings.extend(parking::findings(health));
+        findings.extend(security::findings(health));
+        findings.extend(feature_findings(health, advice));
     }
     space::put_full_disks_first(&mut findings);
     findings.sort_by_key(|finding| {
         (
-            finding.impact != Impact::Unavailable,
-            finding.problem != Problem::HistoryLost,
+            finding.impact != FindingImpact::Unavailable,
+            finding.problem != FindingKind::HistoryLost,
         )
     });
     findings

@@ -2,8 +2,8 @@
 
 use raftlog_proto::v1::ParkingStatus;
 
-use super::{Finding, Impact, Problem};
-use crate::{situation::Situation, words};
+use super::{FindingImpact, FindingKind, HealthFinding};
+use crate::{cluster_health::ClusterHealth, words};
 
 /// The next step for an operation that waits for space to be parked, and so is not listed yet.
 fn without_space(most: &ParkingStatus) -> &'static str {
@@ -17,16 +17,16 @@ fn without_space(most: &ParkingStatus) -> &'static str {
     }
 }
 
-pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let all = situation.parking();
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
+    let all = health.parking();
     let with = |holds: fn(&ParkingStatus) -> bool| {
         let found = || all.iter().filter(|(_, parking)| holds(parking));
         let (_, most) = found().max_by_key(|(_, parking)| parking.operations)?;
         Some((found().map(|(node, _)| *node).collect::<Vec<_>>(), *most))
     };
-    let full = with(|parking| parking.full).map(|(nodes, most)| Finding {
-        problem: Problem::ParkingFull,
-        impact: Impact::Execution,
+    let full = with(|parking| parking.full).map(|(nodes, most)| HealthFinding {
+        problem: FindingKind::ParkingFull,
+        impact: FindingImpact::Execution,
         cause: format!(
             "There is no room to park another operation on {}, next to {} with {} bytes",
             words::nodes(&nodes),
@@ -37,9 +37,9 @@ pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         consequence: "The executed index stays behind that operation, so execution soon waits for all subjects, and the log grows until it is full".to_owned(),
         next: without_space(most).to_owned(),
     });
-    let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| Finding {
-        problem: Problem::ParkingUnavailable,
-        impact: Impact::Notice,
+    let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| HealthFinding {
+        problem: FindingKind::ParkingUnavailable,
+        impact: FindingImpact::Notice,
         cause: format!(
             "Nothing can be parked on {}: {}",
             words::nodes(&nodes),
@@ -59,7 +59,7 @@ pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     [full, unavailable, parked].into_iter().flatten().collect()
 }
 
-fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> Finding {
+fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> HealthFinding {
     let (given_up, next) = match most.given_up {
         0 => (
             String::new(),
@@ -71,10 +71,10 @@ fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> Finding {
              executed, run `raftctl parked drop INDEX`",
         ),
     };
-    Finding {
-        problem: Problem::Parked,
+    HealthFinding {
+        problem: FindingKind::Parked,
         // Parking is there to keep the cluster healthy while a subject fails.
-        impact: Impact::Notice,
+        impact: FindingImpact::Notice,
         cause: format!(
             "{}{} {} parked on {}, from operation {} on{given_up}",
             if differ { "Up to " } else { "" },
@@ -95,14 +95,17 @@ mod tests {
     use super::*;
     use crate::tests::fixture::{executor, with};
 
-    fn found(on_leader: bool, parking: impl Fn(u32) -> ParkingStatus) -> Vec<(Problem, Impact, String)> {
+    fn found(
+        on_leader: bool,
+        parking: impl Fn(u32) -> ParkingStatus,
+    ) -> Vec<(FindingKind, FindingImpact, String)> {
         let nodes = with((1..=5).map(|node| {
             executor(node, |view| {
                 view.on_leader = on_leader;
                 view.parking = Some(parking(node));
             })
         }));
-        let findings = findings(&Situation::new(&nodes)).into_iter();
+        let findings = findings(&ClusterHealth::new(&nodes)).into_iter();
         findings.map(|it| (it.problem, it.impact, it.cause)).collect()
     }
 
@@ -118,7 +121,7 @@ mod tests {
     fn copies_of_followers_are_not_counted_and_only_a_full_set_is_unhealthy() {
         assert_eq!(found(true, |_| holding(0)), []);
         let [(problem, impact, cause)] = found(true, |_| holding(2)).try_into().unwrap();
-        assert_eq!((problem, impact), (Problem::Parked, Impact::Notice));
+        assert_eq!((problem, impact), (FindingKind::Parked, FindingImpact::Notice));
         assert!(cause.starts_with("2 operations are parked on node "), "{cause}");
         let [(_, _, cause)] = found(false, |node| holding(u64::from(node) / 2))
             .try_into()
@@ -132,7 +135,10 @@ mod tests {
             ..holding(1)
         };
         let [(problem, impact, cause), _] = found(false, full).try_into().unwrap();
-        assert_eq!((problem, impact), (Problem::ParkingFull, Impact::Execution));
+        assert_eq!(
+            (problem, impact),
+            (FindingKind::ParkingFull, FindingImpact::Execution)
+        );
         assert!(cause.contains("on node 3,"), "{cause}");
         for operations in [0, 1] {
             let next = super::without_space(&holding(operations));

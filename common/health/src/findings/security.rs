@@ -1,15 +1,15 @@
 //! Certificates and access rules that are not in force.
 
-use super::{Finding, Impact, Problem};
-use crate::{situation::Situation, words};
+use super::{FindingImpact, FindingKind, HealthFinding};
+use crate::{cluster_health::ClusterHealth, words};
 
-pub(super) fn findings(situation: &Situation<'_>) -> Option<Finding> {
-    let mut problems = situation.members.iter().map(|view| &view.security_problem);
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let mut problems = health.members.iter().map(|view| &view.security_problem);
     let problem = problems.find(|problem| !problem.is_empty())?;
-    let nodes = situation.nodes_with(|view| !view.security_problem.is_empty());
-    Some(Finding {
-        problem: Problem::SecurityFiles,
-        impact: Impact::Degraded,
+    let nodes = health.nodes_with(|view| !view.security_problem.is_empty());
+    Some(HealthFinding {
+        problem: FindingKind::SecurityFiles,
+        impact: FindingImpact::Degraded,
         cause: format!(
             "Certificates or access rules of {} are not in force: {problem}",
             words::nodes(&nodes)

@@ -2,25 +2,25 @@
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{Finding, Impact, Problem};
+use super::{FindingImpact, FindingKind, HealthFinding};
 use crate::{
-    situation::{Situation, Writes},
+    cluster_health::{ClusterHealth, WriteAvailability},
     words,
 };
 
 /// Problems that a full disk causes on its node, and whose advice would be wrong there.
-const CAUSED_BY_FULL_DISKS: [Problem; 3] = [
-    Problem::NoLeaderDisksStalled,
-    Problem::DiskStalled,
-    Problem::ExecutionStalled,
+const CAUSED_BY_FULL_DISKS: [FindingKind; 3] = [
+    FindingKind::NoLeaderDisksStalled,
+    FindingKind::DiskStalled,
+    FindingKind::ExecutionStalled,
 ];
 
 /// Moves the finding about full disks to the front, and removes the findings that it explains.
-pub(super) fn put_full_disks_first(findings: &mut Vec<Finding>) {
-    findings.sort_by_key(|finding| finding.problem != Problem::DiskFull);
+pub(super) fn put_full_disks_first(findings: &mut Vec<HealthFinding>) {
+    findings.sort_by_key(|finding| finding.problem != FindingKind::DiskFull);
     let Some(first) = findings
         .first()
-        .filter(|first| first.problem == Problem::DiskFull)
+        .filter(|first| first.problem == FindingKind::DiskFull)
     else {
         return;
     };
@@ -31,61 +31,58 @@ pub(super) fn put_full_disks_first(findings: &mut Vec<Finding>) {
     });
 }
 
-pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let full = situation.nodes_with(|view| view.disk_full);
-    let stalled = situation.nodes_with(|view| view.disk_stalled);
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
+    let full = health.nodes_with(|view| view.disk_full);
+    let stalled = health.nodes_with(|view| view.disk_stalled);
     let mut findings = Vec::new();
     if !full.is_empty() {
-        findings.push(disk_full(situation, full));
+        findings.push(disk_full(health, full));
     }
-    if !stalled.is_empty() && situation.leader.is_some() {
-        findings.push(disk_stalled(situation, stalled));
+    if !stalled.is_empty() && health.leader.is_some() {
+        findings.push(disk_stalled(health, stalled));
     }
-    findings.extend(
-        situation
-            .members
-            .iter()
-            .filter_map(|view| log_growth(situation, view)),
-    );
-    if is_refused(situation)
+    findings.extend(health.members.iter().filter_map(|view| log_growth(health, view)));
+    if is_rejected(health)
         && !findings
             .iter()
-            .any(|finding| finding.impact == Impact::Unavailable)
+            .any(|finding| finding.impact == FindingImpact::Unavailable)
     {
         findings.push(no_space());
     }
     findings
 }
 
-/// Whether the leader refuses submissions for lack of space.
-fn is_refused(situation: &Situation<'_>) -> bool {
-    matches!(situation.writes(), Writes::NoSpace(_))
+/// Whether the leader rejects submissions for lack of space.
+fn is_rejected(health: &ClusterHealth<'_>) -> bool {
+    matches!(health.writes(), WriteAvailability::NoSpace(_))
 }
 
-fn impact(stops_writes: bool) -> Impact {
+fn impact(stops_writes: bool) -> FindingImpact {
     if stops_writes {
-        Impact::Unavailable
+        FindingImpact::Unavailable
     } else {
-        Impact::Degraded
+        FindingImpact::Degraded
     }
 }
 
-/// The consequence of a full disk or log, which the leader refuses with `reason`.
-fn without_space(situation: &Situation<'_>, reason: &str) -> String {
-    match situation.writes() {
-        Writes::NoSpace(_) => {
+/// The consequence of a full disk or log, which the leader rejects with `reason`.
+fn without_space(health: &ClusterHealth<'_>, reason: &str) -> String {
+    match health.writes() {
+        WriteAvailability::NoSpace(_) => {
             format!("Submissions are refused with {reason} until the leader and a majority have room")
         }
-        Writes::Continue => "The other voters have room, so writes continue without it".to_owned(),
+        WriteAvailability::Available => {
+            "The other voters have room, so writes continue without it".to_owned()
+        }
         _ => "A node without room stores no new entries".to_owned(),
     }
 }
 
 /// The members without space cannot be reached from here.
-fn no_space() -> Finding {
-    Finding {
-        problem: Problem::NoRoom,
-        impact: Impact::Unavailable,
+fn no_space() -> HealthFinding {
+    HealthFinding {
+        problem: FindingKind::NoRoom,
+        impact: FindingImpact::Unavailable,
         nodes: Vec::new(),
         cause: "The leader reports that the disks or logs of too many members are full".to_owned(),
         consequence: "Submissions are refused with DISK_FULL or BACKPRESSURE".to_owned(),
@@ -93,23 +90,20 @@ fn no_space() -> Finding {
     }
 }
 
-fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
-    let verb = words::either(nodes.len(), "The disk of {} is full", "The disks of {} are full");
-    let (impact, consequence) = if situation.leader.is_none() && situation.majority_needs_disk_space() {
+fn disk_full(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
+    let verb = words::pluralize(nodes.len(), "The disk of {} is full", "The disks of {} are full");
+    let (impact, consequence) = if health.leader.is_none() && health.majority_needs_disk_space() {
         (
-            Impact::Unavailable,
+            FindingImpact::Unavailable,
             "No majority of the voters has free space, so writes are refused. Until a majority can store a vote and an entry, there is \
              no leader, and linearizable reads wait"
                 .to_owned(),
         )
     } else {
-        (
-            impact(is_refused(situation)),
-            without_space(situation, "DISK_FULL"),
-        )
+        (impact(is_rejected(health)), without_space(health, "DISK_FULL"))
     };
-    Finding {
-        problem: Problem::DiskFull,
+    HealthFinding {
+        problem: FindingKind::DiskFull,
         impact,
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
@@ -120,18 +114,18 @@ fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
     }
 }
 
-fn disk_stalled(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
-    let disks = words::either(
+fn disk_stalled(health: &ClusterHealth<'_>, nodes: Vec<u32>) -> HealthFinding {
+    let disks = words::pluralize(
         nodes.len(),
         "The disk of {} completes",
         "The disks of {} complete",
     );
-    Finding {
-        problem: Problem::DiskStalled,
-        impact: impact(situation.writes() == Writes::Stalled),
+    HealthFinding {
+        problem: FindingKind::DiskStalled,
+        impact: impact(health.writes() == WriteAvailability::Stalled),
         cause: format!("{} nothing", disks.replace("{}", &words::nodes(&nodes))),
         nodes,
-        consequence: if situation.writes() == Writes::Stalled {
+        consequence: if health.writes() == WriteAvailability::Stalled {
             "No majority can store entries, so all writes wait"
         } else {
             "Entries do not get to that disk; if a majority stalls, all writes wait"
@@ -142,7 +136,7 @@ fn disk_stalled(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
 }
 
 /// A full log, or a log that grows because there are no snapshots.
-fn log_growth(situation: &Situation<'_>, view: &NodeStatus) -> Option<Finding> {
+fn log_growth(health: &ClusterHealth<'_>, view: &NodeStatus) -> Option<HealthFinding> {
     let failure = view.snapshot_failure.as_ref();
     if !view.log_full && failure.is_none() {
         return None;
@@ -154,7 +148,7 @@ fn log_growth(situation: &Situation<'_>, view: &NodeStatus) -> Option<Finding> {
     };
     let (problem, cause) = if view.log_full {
         (
-            Problem::LogFull,
+            FindingKind::LogFull,
             format!(
                 "Node {} takes no new entries: its log is full, as {why}",
                 view.node
@@ -162,18 +156,15 @@ fn log_growth(situation: &Situation<'_>, view: &NodeStatus) -> Option<Finding> {
         )
     } else {
         (
-            Problem::SnapshotsFail,
+            FindingKind::SnapshotsFail,
             format!("Node {} cannot shorten its log, as {why}", view.node),
         )
     };
     let (impact, consequence) = if view.log_full {
-        (
-            impact(is_refused(situation)),
-            without_space(situation, "BACKPRESSURE"),
-        )
+        (impact(is_rejected(health)), without_space(health, "BACKPRESSURE"))
     } else {
         (
-            Impact::Degraded,
+            FindingImpact::Degraded,
             "Its log grows until it is full; then it takes no new entries".to_owned(),
         )
     };
@@ -182,7 +173,7 @@ fn log_growth(situation: &Situation<'_>, view: &NodeStatus) -> Option<Finding> {
     } else {
         "start or repair that replicator and its executor, which `raftctl status` shows; the node then continues by itself"
     };
-    Some(Finding {
+    Some(HealthFinding {
         problem,
         impact,
         nodes: vec![view.node],

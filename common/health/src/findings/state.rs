@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 use raftlog_proto::v1::NodeStatus;
 
-use super::{Finding, Impact, Problem};
-use crate::{member, situation::Situation, words};
+use super::{FindingImpact, FindingKind, HealthFinding};
+use crate::{cluster_health::ClusterHealth, member, words};
 
-pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(health: &ClusterHealth<'_>) -> Vec<HealthFinding> {
     let rules = [
         dropped_values,
         changed_results,
         minority_results,
         differing_outputs,
     ];
-    rules.iter().filter_map(|rule| rule(situation)).collect()
+    rules.iter().filter_map(|rule| rule(health)).collect()
 }
 
 /// The nodes that report an operation, and the first of these operations.
-fn reporting(situation: &Situation<'_>, index: fn(&NodeStatus) -> Option<u64>) -> Option<(Vec<u32>, u64)> {
-    let reports = situation
+fn reporting(health: &ClusterHealth<'_>, index: fn(&NodeStatus) -> Option<u64>) -> Option<(Vec<u32>, u64)> {
+    let reports = health
         .members
         .iter()
         .filter_map(|view| Some((view.node, index(view)?)));
@@ -30,13 +30,13 @@ fn reporting(situation: &Situation<'_>, index: fn(&NodeStatus) -> Option<u64>) -
 fn machines_of(nodes: &[u32]) -> String {
     format!(
         "The {} of {}",
-        words::either(nodes.len(), "state machine", "state machines"),
+        words::pluralize(nodes.len(), "state machine", "state machines"),
         words::nodes(nodes)
     )
 }
 
-fn dropped_values(situation: &Situation<'_>) -> Option<Finding> {
-    let views = situation
+fn dropped_values(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let views = health
         .members
         .iter()
         .filter(|view| !member::dropped_fields(view).is_empty());
@@ -46,9 +46,9 @@ fn dropped_values(situation: &Situation<'_>) -> Option<Finding> {
         .map(String::as_str)
         .collect();
     let fields = Vec::from_iter(fields).join(",");
-    (!nodes.is_empty()).then(|| Finding {
-        problem: Problem::ValuesDropped,
-        impact: Impact::Execution,
+    (!nodes.is_empty()).then(|| HealthFinding {
+        problem: FindingKind::ValuesDropped,
+        impact: FindingImpact::Execution,
         cause: format!("{} dropped stored values of {fields} from a snapshot", machines_of(&nodes)),
         nodes,
         consequence: "The state there lacks these values. Such a member postpones its snapshots while another is sound; otherwise its \
@@ -61,11 +61,11 @@ fn dropped_values(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 /// State machines that have rebuilt their state by other rules than those that gave the acknowledged results.
-fn changed_results(situation: &Situation<'_>) -> Option<Finding> {
-    let (nodes, index) = reporting(situation, member::changed_result)?;
-    Some(Finding {
-        problem: Problem::ResultsChanged,
-        impact: Impact::Execution,
+fn changed_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let (nodes, index) = reporting(health, member::changed_result)?;
+    Some(HealthFinding {
+        problem: FindingKind::ResultsChanged,
+        impact: FindingImpact::Execution,
         cause: format!(
             "{} applied operations again with other results than before, first operation {index}",
             machines_of(&nodes)
@@ -79,11 +79,11 @@ fn changed_results(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-fn minority_results(situation: &Situation<'_>) -> Option<Finding> {
-    let (nodes, index) = reporting(situation, member::minority_result)?;
-    Some(Finding {
-        problem: Problem::ResultsDiffer,
-        impact: Impact::Execution,
+fn minority_results(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let (nodes, index) = reporting(health, member::minority_result)?;
+    Some(HealthFinding {
+        problem: FindingKind::ResultsDiffer,
+        impact: FindingImpact::Execution,
         cause: format!(
             "{} gave another result than the majority for operation {index}",
             machines_of(&nodes)
@@ -94,11 +94,11 @@ fn minority_results(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-fn differing_outputs(situation: &Situation<'_>) -> Option<Finding> {
-    let (nodes, index) = reporting(situation, member::differing_output)?;
-    Some(Finding {
-        problem: Problem::OutputsDiffer,
-        impact: Impact::Execution,
+fn differing_outputs(health: &ClusterHealth<'_>) -> Option<HealthFinding> {
+    let (nodes, index) = reporting(health, member::differing_output)?;
+    Some(HealthFinding {
+        problem: FindingKind::OutputsDiffer,
+        impact: FindingImpact::Execution,
         cause: format!(
             "{} emitted other outputs than the log has, first at operation {index}",
             machines_of(&nodes)

@@ -5,7 +5,7 @@ use raftlog_proto::v1::{
 };
 
 use super::fixture::{changed, leaderless, unreachable, with};
-use crate::{ConsumersView, Impact, Observation, ObservedConsumer, Situation};
+use crate::{ClusterHealth, ConsumersView, FindingImpact, NodeObservation, ObservedConsumer};
 
 const NOW_MICROS: u64 = 1_800_000_000_000_000;
 
@@ -228,15 +228,18 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             .map(|name| format!("consumer-{name}"))
             .collect();
         assert_eq!(names, expected, "{case}");
-        assert!(findings.iter().all(|it| it.impact == Impact::Notice), "{case}");
-        let rendered: String = findings.iter().map(crate::Finding::render).collect();
+        assert!(
+            findings.iter().all(|it| it.impact == FindingImpact::Notice),
+            "{case}"
+        );
+        let rendered: String = findings.iter().map(crate::HealthFinding::render).collect();
         assert!(rendered.contains(text), "{case}: {rendered}");
     }
 }
 
 #[test]
 fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
-    type Change = fn(&mut ConsumerStatus, &mut ConsumerCauses);
+    type ConsumerStatusEdit = fn(&mut ConsumerStatus, &mut ConsumerCauses);
     fn queue() -> Queue {
         Queue {
             subject: "users/\u{202e}7".to_owned(),
@@ -251,7 +254,7 @@ fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
             ..queue()
         }
     }
-    let rows: [(Change, &str, &[&str]); 7] = [
+    let rows: [(ConsumerStatusEdit, &str, &[&str]); 7] = [
         (
             |status, causes| {
                 status.failing = 10;
@@ -337,10 +340,10 @@ fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
         let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
         assert_eq!(names.join(" ").replace("consumer-", ""), problems);
         assert!(
-            findings.iter().all(|it| it.impact == Impact::Notice),
+            findings.iter().all(|it| it.impact == FindingImpact::Notice),
             "{problems}"
         );
-        let rendered: String = findings.iter().map(crate::Finding::render).collect();
+        let rendered: String = findings.iter().map(crate::HealthFinding::render).collect();
         assert!(texts.iter().all(|text| rendered.contains(text)), "{rendered}");
         assert_eq!(
             rendered.contains("add workers"),
@@ -388,11 +391,11 @@ fn a_summary_says_only_what_is_known() {
 
 #[test]
 fn an_old_cluster_has_no_consumers_and_only_a_leader_knows_those_of_a_new_one() {
-    let at = |level, mut nodes: Vec<Observation>| {
+    let at = |level, mut nodes: Vec<NodeObservation>| {
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
             status.feature_level = level;
         }
-        ConsumersView::without_asking(&Situation::new(&nodes))
+        ConsumersView::from_statuses(&ClusterHealth::new(&nodes))
     };
     let without_leader = || with((1..=5).map(leaderless));
     let without_replicator = |node| with([changed(node, |view| view.replicator = None)]);

@@ -4,24 +4,26 @@ use raftlog_proto::v1::{
 };
 
 use super::fixture::*;
-use crate::{Finding, Impact, Observation, Silence, Situation, findings, member};
+use crate::{
+    ClusterHealth, FindingImpact, HealthFinding, NodeObservation, UnreachableReason, findings, member,
+};
 
-type Case = (
+type FindingTestCase = (
     &'static str,
-    Vec<Observation>,
+    Vec<NodeObservation>,
     &'static [&'static str],
     &'static [&'static str],
 );
 
-fn check(cases: Vec<Case>) {
+fn check(cases: Vec<FindingTestCase>) {
     for (case, nodes, problems, words) in cases {
-        let findings = findings(&Situation::new(&nodes), ADVICE);
+        let findings = findings(&ClusterHealth::new(&nodes), ADVICE);
         let found: Vec<String> = findings
             .iter()
             .map(|finding| finding.problem.to_string())
             .collect();
         assert_eq!(found, problems, "{case}: {findings:#?}");
-        let text: Vec<String> = findings.iter().map(Finding::render).collect();
+        let text: Vec<String> = findings.iter().map(HealthFinding::render).collect();
         let text = text.join("\n");
         for word in words {
             assert!(text.contains(word), "{case} should say {word}: {text}");
@@ -63,13 +65,20 @@ fn reasons_for_no_leader_are_found() {
         ),
         (
             "a name that does not exist",
-            vec![failed(1, Silence::Failed, "its name cannot be resolved")],
+            vec![failed(
+                1,
+                UnreachableReason::Failed,
+                "its name cannot be resolved",
+            )],
             &["no-answer"],
             &["cannot be resolved", "--endpoints"],
         ),
         (
             "a server that is not trusted",
-            vec![failed(1, Silence::Untrusted, "in any words"), unreachable(2)],
+            vec![
+                failed(1, UnreachableReason::Untrusted, "in any words"),
+                unreachable(2),
+            ],
             &["tls"],
             &["in any words", "--cacert"],
         ),
@@ -153,7 +162,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         ),
         (
             "a paused node",
-            with([failed(5, Silence::TimedOut, "no answer within 2000 ms")]),
+            with([failed(5, UnreachableReason::TimedOut, "no answer within 2000 ms")]),
             &["not-responding"],
             &["paused", "kill -CONT"],
         ),
@@ -177,7 +186,11 @@ fn reasons_for_members_that_are_not_ready_are_found() {
                 healthy(2),
                 healthy(3),
                 healthy(4),
-                found(5, Silence::OtherNode, "another node answers at this address"),
+                found(
+                    5,
+                    UnreachableReason::OtherNode,
+                    "another node answers at this address",
+                ),
             ],
             &["wrong-address"],
             &["Node 5 at", "--advertise"],
@@ -189,7 +202,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
                 healthy(2),
                 healthy(3),
                 healthy(4),
-                found(5, Silence::TimedOut, "no connection within 2000 ms"),
+                found(5, UnreachableReason::TimedOut, "no connection within 2000 ms"),
             ],
             &[],
             &[],
@@ -454,7 +467,7 @@ fn reasons_for_missing_execution_are_found() {
 fn healthy_cluster_is_summarized() {
     let nodes = with([]);
     assert_eq!(
-        Situation::new(&nodes).summary(),
+        ClusterHealth::new(&nodes).summary(),
         "Nothing is wrong: node 1 leads term 3, and nodes 1, 2, 3, 4 and 5 are ready."
     );
 }
@@ -523,7 +536,7 @@ fn data_is_lost_only_if_the_member_is_gone() {
     });
     let mut empty = unformed(5, "waits");
     empty.status.as_mut().unwrap().member_id = 0x0e;
-    let second = Observation {
+    let second = NodeObservation {
         endpoint: "127.0.0.1:5006".to_owned(),
         ..empty.clone()
     };
@@ -550,8 +563,8 @@ fn without_a_majority_no_replacement_and_no_safety_is_promised() {
         empty.status.as_mut().unwrap().member_id += 100;
         empty
     };
-    let in_pods = crate::Advice {
-        of_the_operator: |_| Some(String::new()),
+    let in_pods = crate::DeploymentAdvice {
+        when_operator_managed: |_| Some(String::new()),
         ..ADVICE
     };
     for (third, consequence) in [
@@ -560,9 +573,9 @@ fn without_a_majority_no_replacement_and_no_safety_is_promised() {
     ] {
         let nodes = with([leaderless(1), leaderless(2), third, empty(4), empty(5)]);
         for (advice, recovery) in [(ADVICE, "raft-node recover"), (in_pods, "'Lost majority'")] {
-            let text: String = findings(&Situation::new(&nodes), advice)
+            let text: String = findings(&ClusterHealth::new(&nodes), advice)
                 .iter()
-                .map(Finding::render)
+                .map(HealthFinding::render)
                 .collect();
             assert!(text.contains(consequence) && text.contains(recovery), "{text}");
             assert!(
@@ -575,15 +588,15 @@ fn without_a_majority_no_replacement_and_no_safety_is_promised() {
 
 #[test]
 fn a_single_long_call_does_not_fail_a_health_check() {
-    let impact = |node: Observation| {
+    let impact = |node: NodeObservation| {
         let nodes = with([node]);
-        let found = findings(&Situation::new(&nodes), ADVICE);
+        let found = findings(&ClusterHealth::new(&nodes), ADVICE);
         found.iter().map(|finding| finding.impact).collect::<Vec<_>>()
     };
     for (waiting, seconds, expected) in [
-        (1, 15, Impact::Notice),
-        (1, 30, Impact::Execution),
-        (2, 15, Impact::Execution),
+        (1, 15, FindingImpact::Notice),
+        (1, 30, FindingImpact::Execution),
+        (2, 15, FindingImpact::Execution),
     ] {
         let mut node = executor(5, |view| view.kind = "http".to_owned());
         let view = node.status.as_mut().unwrap();

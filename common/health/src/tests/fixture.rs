@@ -1,14 +1,14 @@
 //! A healthy cluster of five nodes that node 1 leads, which each test changes. The tests of raftctl use it, too.
 
-use raftlog_health::{Advice, NoStatus, Observation, Silence};
+use raftlog_health::{DeploymentAdvice, NodeObservation, StatusFetchError, UnreachableReason};
 use raftlog_proto::v1::{
     Configuration, ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, Leader, Member,
     MemberProgress, NodeStatus, NotReadyKind, NotReadyReason, ReplicatorStatus, Role, UnreachableMember,
 };
 
-pub(crate) const ADVICE: Advice = Advice {
-    without_answer: |_| "; `raftctl demo` starts a cluster",
-    of_the_operator: |_| None,
+pub(crate) const ADVICE: DeploymentAdvice = DeploymentAdvice {
+    when_unreachable: |_| "; `raftctl demo` starts a cluster",
+    when_operator_managed: |_| None,
 };
 
 fn address(node: u32) -> String {
@@ -25,7 +25,7 @@ fn voter(node: u32) -> Member {
     }
 }
 
-pub(crate) fn healthy(node: u32) -> Observation {
+pub(crate) fn healthy(node: u32) -> NodeObservation {
     let status = NodeStatus {
         node,
         cluster_id: 0xc1,
@@ -64,18 +64,18 @@ pub(crate) fn healthy(node: u32) -> Observation {
         disk_free_bytes: 75 << 30,
         ..NodeStatus::default()
     };
-    Observation::answered(address(node), status)
+    NodeObservation::responded(address(node), status)
 }
 
-pub(crate) fn changed(node: u32, change: impl FnOnce(&mut NodeStatus)) -> Observation {
+pub(crate) fn changed(node: u32, change: impl FnOnce(&mut NodeStatus)) -> NodeObservation {
     let mut view = healthy(node);
     change(view.status.as_mut().unwrap());
     view
 }
 
 /// The healthy cluster, except for these.
-pub(crate) fn with(changed: impl IntoIterator<Item = Observation>) -> Vec<Observation> {
-    let mut nodes: Vec<Observation> = (1..=5).map(healthy).collect();
+pub(crate) fn with(changed: impl IntoIterator<Item = NodeObservation>) -> Vec<NodeObservation> {
+    let mut nodes: Vec<NodeObservation> = (1..=5).map(healthy).collect();
     for view in changed {
         let position = nodes.iter().position(|node| node.endpoint == view.endpoint);
         nodes[position.unwrap()] = view;
@@ -83,28 +83,28 @@ pub(crate) fn with(changed: impl IntoIterator<Item = Observation>) -> Vec<Observ
     nodes
 }
 
-pub(crate) fn failed(node: u32, kind: Silence, error: &str) -> Observation {
-    Observation {
+pub(crate) fn failed(node: u32, kind: UnreachableReason, error: &str) -> NodeObservation {
+    NodeObservation {
         endpoint: address(node),
-        unreachable: Some(NoStatus::new(kind, error)),
-        ..Observation::default()
+        unreachable: Some(StatusFetchError::new(kind, error)),
+        ..NodeObservation::default()
     }
 }
 
-pub(crate) fn unreachable(node: u32) -> Observation {
+pub(crate) fn unreachable(node: u32) -> NodeObservation {
     failed(
         node,
-        Silence::Refused,
+        UnreachableReason::ConnectionRefused,
         "cannot connect: Connection refused (os error 111)",
     )
 }
 
-/// A member that another member lists, and that does not answer here.
-pub(crate) fn found(node: u32, kind: Silence, error: &str) -> Observation {
-    Observation {
+/// A member that another member lists, and that is unreachable from here.
+pub(crate) fn found(node: u32, kind: UnreachableReason, error: &str) -> NodeObservation {
+    NodeObservation {
         unreachable_node: Some(node),
         unreachable_member: Some(voter(node)),
-        is_found: true,
+        is_discovered: true,
         ..failed(node, kind, error)
     }
 }
@@ -117,15 +117,15 @@ fn set_reason(view: &mut NodeStatus, kind: NotReadyKind, message: &str) {
     }];
 }
 
-pub(crate) fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> Observation {
+pub(crate) fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeObservation {
     changed(node, |view| set_reason(view, kind, message))
 }
 
-pub(crate) fn leaderless(node: u32) -> Observation {
+pub(crate) fn leaderless(node: u32) -> NodeObservation {
     leaderless_with(node, |_| {})
 }
 
-pub(crate) fn leaderless_with(node: u32, change: impl FnOnce(&mut NodeStatus)) -> Observation {
+pub(crate) fn leaderless_with(node: u32, change: impl FnOnce(&mut NodeStatus)) -> NodeObservation {
     changed(node, |view| {
         view.leader = None;
         view.role = Role::PreCandidate.into();
@@ -134,7 +134,7 @@ pub(crate) fn leaderless_with(node: u32, change: impl FnOnce(&mut NodeStatus)) -
     })
 }
 
-pub(crate) fn unformed(node: u32, reason: &str) -> Observation {
+pub(crate) fn unformed(node: u32, reason: &str) -> NodeObservation {
     changed(node, |view| {
         view.cluster_id = 0;
         view.role = Role::Unformed.into();
@@ -147,7 +147,7 @@ pub(crate) fn replicator(view: &mut NodeStatus) -> &mut ReplicatorStatus {
     view.replicator.as_mut().unwrap()
 }
 
-pub(crate) fn executor(node: u32, change: impl FnOnce(&mut ExecutorStatus)) -> Observation {
+pub(crate) fn executor(node: u32, change: impl FnOnce(&mut ExecutorStatus)) -> NodeObservation {
     let mut executor = ExecutorStatus {
         kind: "http".to_owned(),
         connected: true,
@@ -167,7 +167,7 @@ pub(crate) fn failure(index: u64) -> ExecutorFailure {
     }
 }
 
-/// The leader's record of a member that last answered it this many milliseconds ago, and does not keep up.
+/// The leader's record of a member that last responded this many milliseconds ago, and does not keep up.
 pub(crate) fn contact(node: u32, milliseconds: u64) -> MemberProgress {
     MemberProgress {
         member_id: node.into(),

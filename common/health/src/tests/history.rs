@@ -1,4 +1,4 @@
-//! Copies of a history that has moved to the replicators.
+//! Replicas of a history that has moved to the replicators.
 
 use raftlog_proto::v1::HistoryState::{
     self, CopyStalled, Copying, Damaged, InLog, InReplicator, Lacking, Unknown,
@@ -6,10 +6,13 @@ use raftlog_proto::v1::HistoryState::{
 use raftlog_proto::v1::{HistoryStatus, KeptHistory, NodeStatus};
 
 use super::fixture::{ADVICE, changed, replicator};
-use crate::{Advice, NotLost, Observation, Problem, Situation, findings, history, notes};
+use crate::{
+    ClusterHealth, DeploymentAdvice, FindingKind, HistoryLossRejection, NodeObservation, findings, history,
+    notes,
+};
 
-/// Three members whose nodes have given up the operations before 8. Those without a state do not answer.
-fn cluster(states: &[HistoryState]) -> Vec<Observation> {
+/// Three members whose nodes have discarded the operations before 8. Those without a state do not respond.
+fn cluster(states: &[HistoryState]) -> Vec<NodeObservation> {
     let member = |(node, &state): (u32, &HistoryState)| {
         changed(node, |status| {
             let kept = KeptHistory {
@@ -37,7 +40,7 @@ fn cluster(states: &[HistoryState]) -> Vec<Observation> {
     (1..).zip(states).map(member).collect()
 }
 
-fn status(nodes: &mut [Observation], node: usize) -> &mut NodeStatus {
+fn status(nodes: &mut [NodeObservation], node: usize) -> &mut NodeStatus {
     nodes[node - 1].status.as_mut().unwrap()
 }
 
@@ -56,8 +59,12 @@ fn a_whole_copy_has_to_remain() {
         (&[InLog], &[1], true),
     ] {
         let nodes = cluster(states);
-        let copies = Situation::new(&nodes).copies();
-        assert_eq!(copies.can_spare(leaving), is_allowed, "{leaving:?} of {states:?}");
+        let copies = ClusterHealth::new(&nodes).history_replicas();
+        assert_eq!(
+            copies.can_remove(leaving),
+            is_allowed,
+            "{leaving:?} of {states:?}"
+        );
     }
 }
 
@@ -65,7 +72,7 @@ fn a_whole_copy_has_to_remain() {
 fn a_voter_that_has_copied_nothing_can_leave_without_a_whole_copy() {
     let mut nodes = cluster(&[Damaged, CopyStalled, CopyStalled]);
     status(&mut nodes, 2).history.as_mut().unwrap().kept = Some(KeptHistory::default());
-    assert!(Situation::new(&nodes).copies().can_spare(&[2]));
+    assert!(ClusterHealth::new(&nodes).history_replicas().can_remove(&[2]));
 }
 
 #[test]
@@ -79,9 +86,9 @@ fn an_empty_member_is_no_copy_of_a_history_that_is_still_in_the_logs() {
         status.last_index = 0;
     };
     empty(status(&mut nodes, 2));
-    assert_eq!(Situation::new(&nodes).copies().whole(), [1]);
+    assert_eq!(ClusterHealth::new(&nodes).history_replicas().whole(), [1]);
     empty(status(&mut nodes, 1));
-    assert_eq!(Situation::new(&nodes).copies().whole(), [1, 2]);
+    assert_eq!(ClusterHealth::new(&nodes).history_replicas().whole(), [1, 2]);
 }
 
 #[test]
@@ -91,26 +98,38 @@ fn members_that_are_empty_or_begin_later_are_no_copies() {
     status(&mut nodes, 2).first_index = 5;
     status(&mut nodes, 3).commit_index = 0;
     status(&mut nodes, 3).history = None;
-    let copies = Situation::new(&nodes).copies();
+    let copies = ClusterHealth::new(&nodes).history_replicas();
     assert_eq!(copies.first_index(), Some(3));
     assert_eq!(copies.whole(), [1]);
 }
 
 #[test]
 fn a_loss_is_accepted_only_if_no_member_may_have_the_history() {
-    let check = |nodes: &[Observation], lost: &[u64]| {
-        let situation = Situation::new(nodes);
-        situation.copies().check_loss(situation.members[0], lost)
+    let check = |nodes: &[NodeObservation], lost: &[u64]| {
+        let health = ClusterHealth::new(nodes);
+        health.history_replicas().check_loss(health.members[0], lost)
     };
     for (states, lost, expected) in [
         (&[CopyStalled, Lacking, CopyStalled][..], &[][..], Ok(())),
-        (&[Copying, Lacking, Lacking], &[], Err(NotLost::NotLacking)),
-        (&[Lacking, Lacking, InLog], &[3], Err(NotLost::HeldBy(vec![3]))),
-        (&[Lacking, Unknown], &[], Err(NotLost::MaybeHeldBy(vec![2, 3]))),
+        (
+            &[Copying, Lacking, Lacking],
+            &[],
+            Err(HistoryLossRejection::NotLacking),
+        ),
+        (
+            &[Lacking, Lacking, InLog],
+            &[3],
+            Err(HistoryLossRejection::HeldBy(vec![3])),
+        ),
+        (
+            &[Lacking, Unknown],
+            &[],
+            Err(HistoryLossRejection::MaybeHeldBy(vec![2, 3])),
+        ),
         (
             &[Lacking, Damaged, Copying],
             &[],
-            Err(NotLost::MaybeHeldBy(vec![2, 3])),
+            Err(HistoryLossRejection::MaybeHeldBy(vec![2, 3])),
         ),
         (&[Lacking, Lacking], &[3], Ok(())),
     ] {
@@ -124,18 +143,18 @@ fn a_loss_is_accepted_only_if_no_member_may_have_the_history() {
 #[test]
 fn each_member_gets_one_finding_and_advice_for_its_platform() {
     let nodes = cluster(&[InReplicator, Damaged, Copying]);
-    let situation = Situation::new(&nodes);
-    let found = findings(&situation, ADVICE);
+    let health = ClusterHealth::new(&nodes);
+    let found = findings(&health, ADVICE);
     let problems: Vec<_> = found.iter().map(|finding| finding.problem).collect();
-    assert_eq!(problems, [Problem::ChunkDamaged, Problem::HistoryCopying]);
+    assert_eq!(problems, [FindingKind::ChunkDamaged, FindingKind::HistoryCopying]);
     assert!(found[0].next.contains("a new replicator"));
-    let in_pods = Advice {
-        of_the_operator: |_| Some(String::new()),
+    let in_pods = DeploymentAdvice {
+        when_operator_managed: |_| Some(String::new()),
         ..ADVICE
     };
-    assert!(findings(&situation, in_pods)[0].next.contains("delete the PVC"));
+    assert!(findings(&health, in_pods)[0].next.contains("delete the PVC"));
     assert_eq!(
-        notes(&situation),
+        notes(&health),
         [
             "History is complete from index 1 on node 1; --retain-all keeps it",
             "1 of 3 members has the whole history",
@@ -148,8 +167,8 @@ fn each_member_gets_one_finding_and_advice_for_its_platform() {
 #[test]
 fn no_replacement_is_advised_without_a_whole_copy() {
     let nodes = cluster(&[Damaged, CopyStalled]);
-    let found = findings(&Situation::new(&nodes), ADVICE);
-    assert_eq!(found[0].problem, Problem::HistoryLost);
+    let found = findings(&ClusterHealth::new(&nodes), ADVICE);
+    assert_eq!(found[0].problem, FindingKind::HistoryLost);
     for step in ["node 3, which may have it", "archive restore", "accept-loss"] {
         assert!(found[0].next.contains(step), "{found:?}");
     }
@@ -159,7 +178,7 @@ fn no_replacement_is_advised_without_a_whole_copy() {
 #[test]
 fn a_new_member_is_advised_if_several_have_damaged_chunks() {
     let nodes = cluster(&[Damaged, Damaged, Damaged]);
-    let found = findings(&Situation::new(&nodes), ADVICE);
+    let found = findings(&ClusterHealth::new(&nodes), ADVICE);
     assert!(found[0].next.contains("add a member"), "{found:?}");
 }
 
@@ -170,14 +189,14 @@ fn a_damaged_chunk_that_blocks_an_erasure_says_so() {
     let kept = history.kept.as_mut().unwrap();
     kept.last_erasure = 9;
     kept.erasure_blocked = true;
-    let situation = Situation::new(&nodes);
-    let found = findings(&situation, ADVICE);
+    let health = ClusterHealth::new(&nodes);
+    let found = findings(&health, ADVICE);
     assert!(
         found[0].consequence.contains("an erasure cannot finish"),
         "{found:?}"
     );
     assert!(
-        notes(&situation)
+        notes(&health)
             .concat()
             .contains("index 9, and node 1 has erased only through index 0")
     );

@@ -1,13 +1,13 @@
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::{RaftStatusView, Situation, Writes, member::Lack};
+use crate::{ClusterHealth, RaftStatusView, WriteAvailability, member::MemberSpaceShortage};
 
 #[test]
 fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
     for (git_commit, expected) in [
-        ("", Writes::NoSpace(Some(Lack::Log))),
-        ("5ddadeb2", Writes::Continue),
+        ("", WriteAvailability::NoSpace(Some(MemberSpaceShortage::Log))),
+        ("5ddadeb2", WriteAvailability::Available),
     ] {
         let leader = changed(1, |status| {
             status.git_commit = git_commit.to_owned();
@@ -15,7 +15,7 @@ fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
         });
         let nodes = with([leader, changed(2, |status| status.log_full = true)]);
         assert_eq!(
-            Situation::new(&nodes).writes(),
+            ClusterHealth::new(&nodes).writes(),
             expected,
             "a later leader says it itself"
         );
@@ -26,7 +26,7 @@ fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
 fn only_voters_of_the_configuration_count() {
     // Node 6 has not heard that it was removed.
     let nodes = [with([3, 4, 5].map(unreachable)), vec![healthy(6)]].concat();
-    assert_eq!(Situation::new(&nodes).writes(), Writes::NoMajority);
+    assert_eq!(ClusterHealth::new(&nodes).writes(), WriteAvailability::NoMajority);
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_voter_that_knows_no_leader_works_while_the_leader_has_contact() {
     for (milliseconds, working) in [(20, 5), (5_001, 4)] {
         let leader = changed(1, |status| status.progress = vec![contact(5, milliseconds)]);
         assert_eq!(
-            Situation::new(&with([leader, leaderless(5)])).working_voters(),
+            ClusterHealth::new(&with([leader, leaderless(5)])).working_voters(),
             working
         );
     }
@@ -43,7 +43,7 @@ fn a_voter_that_knows_no_leader_works_while_the_leader_has_contact() {
 #[test]
 fn a_disputed_leader_serves_clients_and_is_asked_for_no_change() {
     let nodes = with([leaderless_with(5, |status| status.term = 9)]);
-    assert!(Situation::new(&nodes).is_available());
+    assert!(ClusterHealth::new(&nodes).is_available());
     let statuses: Vec<_> = (1..).zip(nodes.iter().flat_map(|node| &node.status)).collect();
     assert!(
         RaftStatusView::new(&statuses, Duration::from_secs(3))

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use raftlog_access::status::{HIDDEN, hide_hashes};
 use raftlog_access::{AccessGuard, CallerIdentity};
-use raftlog_health::history::Report;
+use raftlog_health::history::HistoryStatusJson;
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -206,7 +206,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
     value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
     value["idempotency_keys"] = status.keys.count.into();
     value["log_time_offset_micros"] = status.log_time_offset_micros.into();
-    value["history"] = json!(wire::history_to_wire(status).map(Report::from));
+    value["history"] = json!(wire::history_to_wire(status).map(HistoryStatusJson::from));
     value["retain_all"] = status.kept.retain_all.into();
     value["unverified_bytes"] = status.kept.unverified_bytes.into();
     value

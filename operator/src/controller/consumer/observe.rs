@@ -8,7 +8,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use raftlog_health::{DeliverReason, DeliverStatus};
+use raftlog_health::{DeliverProblemKind, DeliverStatus};
 use serde_json::{Value, json};
 
 use super::ConsumerController;
@@ -177,7 +177,7 @@ impl Observer {
 
 fn is_cut_off(status: &DeliverStatus) -> bool {
     let problem = status.problem.as_ref();
-    problem.is_some_and(|problem| problem.reason == DeliverReason::Unreachable)
+    problem.is_some_and(|problem| problem.reason == DeliverProblemKind::Unreachable)
 }
 
 fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> Cluster {

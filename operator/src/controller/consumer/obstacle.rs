@@ -1,7 +1,7 @@
 //! The obstacles that keep the spec of a RaftConsumer from taking effect, and the additions or changes that remove them. Pure.
 
 use kube::ResourceExt as _;
-use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverReason};
+use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverProblemKind};
 
 use super::copy;
 use super::observe::{Cluster, Observed, Worker};
@@ -201,10 +201,10 @@ impl<'a> Context<'a> {
         let problem = worker.problem()?;
         let said = format!("pod {pod}: {}", excerpt(&problem.message));
         Some(match problem.reason {
-            DeliverReason::Connecting => return None,
+            DeliverProblemKind::Connecting => return None,
             // This means that the cluster has refused to create the consumer. If an existing consumer stalls, the pods report that in their
             // figures instead.
-            DeliverReason::OutOfRange => stalls(
+            DeliverProblemKind::OutOfRange => stalls(
                 "StartOutOfRange",
                 format!(
                     "{} has dropped operations that may be later than the start, and refuses the consumer: create this RaftConsumer \
@@ -212,7 +212,7 @@ impl<'a> Context<'a> {
                     self.cluster()
                 ),
             ),
-            DeliverReason::Unreachable if self.is_shut_out() => stalls(
+            DeliverProblemKind::Unreachable if self.is_shut_out() => stalls(
                 "AccessDenied",
                 format!(
                     "the NetworkPolicy of {} admits only the namespaces in its access rules: {}",
@@ -220,29 +220,29 @@ impl<'a> Context<'a> {
                     self.rule()
                 ),
             ),
-            DeliverReason::Unreachable => waits(
+            DeliverProblemKind::Unreachable => waits(
                 "ClusterUnreachable",
                 format!(
                     "{said}; see the conditions of {}, and the NetworkPolicies of both namespaces",
                     self.cluster()
                 ),
             ),
-            DeliverReason::InvalidFile => stalls(
+            DeliverProblemKind::InvalidFile => stalls(
                 "InvalidFile",
                 format!(
                     "{said}; it needs {}, and gets a change within 90 seconds",
                     sources(self.consumer).join(", ")
                 ),
             ),
-            DeliverReason::Unauthenticated => stalls("AccessDenied", format!("{said}; {}", self.rule())),
-            DeliverReason::Forbidden => stalls(
+            DeliverProblemKind::Unauthenticated => stalls("AccessDenied", format!("{said}; {}", self.rule())),
+            DeliverProblemKind::Forbidden => stalls(
                 "AccessDenied",
                 format!(
                     "{said}; the ServiceAccount has to own the consumer, and needs a rule: {}",
                     self.rule()
                 ),
             ),
-            DeliverReason::ConsumerDiffers => stalls(
+            DeliverProblemKind::ConsumerDiffers => stalls(
                 "ConsumerDiffers",
                 format!(
                     "{said}; choose another name, or, if you can lose its position and pending work, delete the earlier consumer {} in the \
@@ -250,10 +250,10 @@ impl<'a> Context<'a> {
                     name_in_cluster(self.consumer)
                 ),
             ),
-            DeliverReason::TooManyConsumers => stalls("TooManyConsumers", said),
-            DeliverReason::FeatureUnavailable => waits("FeatureUnavailable", said),
-            DeliverReason::InvalidSettings => stalls("InvalidSettings", said),
-            DeliverReason::Refused => waits("ClusterRefuses", said),
+            DeliverProblemKind::TooManyConsumers => stalls("TooManyConsumers", said),
+            DeliverProblemKind::FeatureUnavailable => waits("FeatureUnavailable", said),
+            DeliverProblemKind::InvalidSettings => stalls("InvalidSettings", said),
+            DeliverProblemKind::Refused => waits("ClusterRefuses", said),
         })
     }
 

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
-use raftlog_health::{ConsumerFigures, DeliverStatus, EndpointState};
+use raftlog_health::{DeliverConsumerStats, DeliverStatus, EndpointState};
 
 use super::obstacle::{Context, Obstacle};
 use crate::controller::observe::stored::Refusal;
@@ -97,7 +97,7 @@ pub(super) fn status(
 }
 
 /// The condition Degraded, according to a pod's report on the deliveries.
-fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigures)>) -> ConditionState {
+fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &DeliverConsumerStats)>) -> ConditionState {
     let consumer = context.consumer;
     let namespace = consumer.namespace().unwrap_or_default();
     let name = name_in_cluster(consumer);

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use raftlog_health::{ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus, EndpointState};
+use raftlog_health::{
+    DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState,
+};
 use serde_json::{Value, json};
 
 use super::observe::{Cluster, Observed, Observer, Worker, view};
@@ -27,9 +29,9 @@ fn found(spec: &str, status: Value, cas: Option<&str>) -> Cluster {
 
 fn answer() -> DeliverStatus {
     DeliverStatus {
-        figures: Some(ConsumerFigures {
+        figures: Some(DeliverConsumerStats {
             pending: Some(0),
-            ..ConsumerFigures::default()
+            ..DeliverConsumerStats::default()
         }),
         ..DeliverStatus::default()
     }
@@ -73,11 +75,11 @@ impl World {
         self.worker().status.as_mut().unwrap()
     }
 
-    fn figures(&mut self) -> &mut ConsumerFigures {
+    fn figures(&mut self) -> &mut DeliverConsumerStats {
         self.says().figures.as_mut().unwrap()
     }
 
-    fn refuse(&mut self, reason: DeliverReason) {
+    fn refuse(&mut self, reason: DeliverProblemKind) {
         let message = "no".to_owned();
         self.says().problem = Some(DeliverProblem { reason, message });
         self.says().figures = None;
@@ -208,7 +210,7 @@ fn the_proposed_rule_is_limited_to_the_filter_if_the_cluster_accepts_that() {
     ] {
         let mut world = World::new("{subjects: [a], prefixes: [b/]}");
         world.observed.cluster = found(spec, json!({"featureLevel": 4}), Some("ca"));
-        world.refuse(DeliverReason::Forbidden);
+        world.refuse(DeliverProblemKind::Forbidden);
         let (_, degraded) = summary(&world.status(true));
         assert!(degraded.contains(part), "{degraded}");
     }
@@ -235,19 +237,19 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
             STALLS,
             "consumers need 4",
         ),
-        (|world| world.refuse(DeliverReason::Forbidden), STALLS, RULE),
+        (|world| world.refuse(DeliverProblemKind::Forbidden), STALLS, RULE),
         (
-            |world| world.refuse(DeliverReason::OutOfRange),
+            |world| world.refuse(DeliverProblemKind::OutOfRange),
             STALLS,
             "again with start: First",
         ),
         (
-            |world| world.refuse(DeliverReason::InvalidFile),
+            |world| world.refuse(DeliverProblemKind::InvalidFile),
             STALLS,
             "Secret hook with the key secret",
         ),
         (
-            |world| world.refuse(DeliverReason::Unreachable),
+            |world| world.refuse(DeliverProblemKind::Unreachable),
             WAITS,
             "ClusterUnreachable",
         ),
@@ -256,7 +258,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
                 let spec = "networkPolicy: {enabled: true}\n\
                             access: {anonymous: [], rules: [{who: {serviceAccount: shop/a}, may: [read]}]}";
                 world.observed.cluster = found(spec, json!({}), Some("ca"));
-                world.refuse(DeliverReason::Unreachable);
+                world.refuse(DeliverProblemKind::Unreachable);
             },
             STALLS,
             RULE,
@@ -286,7 +288,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
         // A pod with an earlier spec says nothing about the present one.
         (
             |world| {
-                world.refuse(DeliverReason::Forbidden);
+                world.refuse(DeliverProblemKind::Forbidden);
                 world.consumer.spec.prefixes = vec!["a/".into()];
             },
             WAITS,
@@ -418,11 +420,11 @@ fn a_paused_consumer_is_neither_degraded_nor_recovered() {
 fn the_status_has_the_figures_and_each_change_has_one_event() {
     let mut world = World::new("{}");
     let fine = world.status(false);
-    *world.figures() = ConsumerFigures {
+    *world.figures() = DeliverConsumerStats {
         pending: Some(7),
         parked: 1,
         oldest_pending_time: Some("2026-01-31T12:00:00.5Z".into()),
-        ..ConsumerFigures::default()
+        ..DeliverConsumerStats::default()
     };
     let parked = world.status(false);
     let columns =
@@ -450,7 +452,7 @@ fn an_answer_outlasts_an_election_and_then_expires() {
     let start = Instant::now();
     let without_figures = Some(DeliverStatus {
         problem: Some(DeliverProblem {
-            reason: DeliverReason::Unreachable,
+            reason: DeliverProblemKind::Unreachable,
             message: "no leader".to_owned(),
         }),
         ..DeliverStatus::default()

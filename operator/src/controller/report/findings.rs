@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use raftlog_health::{Advice, Finding, Impact, Problem, Situation};
+use raftlog_health::{ClusterHealth, DeploymentAdvice, FindingImpact, FindingKind, HealthFinding};
 
 use super::condition::ConditionState;
 use super::conditions::space::DISK_STALLED;
@@ -11,9 +11,9 @@ use crate::crd::status::RaftClusterStatus;
 use crate::resources::names;
 
 /// The operator uses no sentence of a finding: those speak of hosts, and have numbers that would change the status all the time.
-const NO_ADVICE: Advice = Advice {
-    without_answer: |_| "",
-    of_the_operator: |_| None,
+const NO_ADVICE: DeploymentAdvice = DeploymentAdvice {
+    when_unreachable: |_| "",
+    when_operator_managed: |_| None,
 };
 
 /// The condition that shows a problem. All but the last have rules of their own, which also know pods, volumes and rollouts.
@@ -36,84 +36,88 @@ enum ShownBy {
 }
 
 /// This `match` has no wildcard, so a new problem does not compile until it has a condition.
-fn shown_by(problem: Problem) -> ShownBy {
+fn shown_by(problem: FindingKind) -> ShownBy {
     match problem {
-        Problem::Tls
-        | Problem::NoAnswer
-        | Problem::NotFormed
-        | Problem::LeaderSilent
-        | Problem::NoLeaderKnown
-        | Problem::Election
-        | Problem::NoMajority
-        | Problem::NoLeaderDisconnected
-        | Problem::NoRoom => ShownBy::Available,
-        Problem::WrongEndpoint
-        | Problem::DuplicateId
-        | Problem::DataLost
-        | Problem::NotAdded
-        | Problem::Removed
-        | Problem::ExecutorsDiffer => ShownBy::Ready,
-        Problem::DifferentClusters
-        | Problem::WithoutLeader
-        | Problem::Disconnected
-        | Problem::NotRunning
-        | Problem::NotResponding
-        | Problem::WrongAddress
-        | Problem::Unreachable
-        | Problem::NotReady
-        | Problem::ReplicatorDisconnected
-        | Problem::OldReplicator
-        | Problem::SecurityFiles
-        | Problem::DiskFull
-        | Problem::LogFull
-        | Problem::SnapshotsFail => ShownBy::Degraded,
-        Problem::ExecutionStalled | Problem::ExecutionLags | Problem::Restoring => ShownBy::ExecutionLagging,
-        Problem::ExecutorStopped | Problem::ExecutorFails | Problem::ExecutorAway => ShownBy::ExecutorFailing,
-        Problem::Parked | Problem::ParkingFull => ShownBy::OperationsParked,
-        Problem::ResultsChanged
-        | Problem::ResultsDiffer
-        | Problem::OutputsDiffer
-        | Problem::ValuesDropped => ShownBy::StateDiverged,
-        Problem::RetentionDiffers
-        | Problem::ChunkDamaged
-        | Problem::HistoryCopying
-        | Problem::HistoryLacking
-        | Problem::HistoryLost => ShownBy::HistoryIncomplete,
-        Problem::ConsumerOutOfRange
-        | Problem::ConsumerTooManyQueues
-        | Problem::ConsumerChunkDamaged
-        | Problem::ConsumerNearRetention
-        | Problem::ConsumerPaused
-        | Problem::ConsumerWithoutWorkers
-        | Problem::ConsumerParked
-        | Problem::ConsumerFailing
-        | Problem::ConsumerLongLease
-        | Problem::ConsumerWaitsForWorker
-        | Problem::ConsumerUnserved
-        | Problem::ConsumerBehind => ShownBy::RaftConsumer,
-        Problem::LogTimeAhead => ShownBy::Finding {
+        FindingKind::Tls
+        | FindingKind::NoAnswer
+        | FindingKind::NotFormed
+        | FindingKind::LeaderSilent
+        | FindingKind::NoLeaderKnown
+        | FindingKind::Election
+        | FindingKind::NoMajority
+        | FindingKind::NoLeaderDisconnected
+        | FindingKind::NoRoom => ShownBy::Available,
+        FindingKind::WrongEndpoint
+        | FindingKind::DuplicateId
+        | FindingKind::DataLost
+        | FindingKind::NotAdded
+        | FindingKind::Removed
+        | FindingKind::ExecutorsDiffer => ShownBy::Ready,
+        FindingKind::DifferentClusters
+        | FindingKind::WithoutLeader
+        | FindingKind::Disconnected
+        | FindingKind::NotRunning
+        | FindingKind::NotResponding
+        | FindingKind::WrongAddress
+        | FindingKind::Unreachable
+        | FindingKind::NotReady
+        | FindingKind::ReplicatorDisconnected
+        | FindingKind::OldReplicator
+        | FindingKind::SecurityFiles
+        | FindingKind::DiskFull
+        | FindingKind::LogFull
+        | FindingKind::SnapshotsFail => ShownBy::Degraded,
+        FindingKind::ExecutionStalled | FindingKind::ExecutionLags | FindingKind::Restoring => {
+            ShownBy::ExecutionLagging
+        }
+        FindingKind::ExecutorStopped | FindingKind::ExecutorFails | FindingKind::ExecutorAway => {
+            ShownBy::ExecutorFailing
+        }
+        FindingKind::Parked | FindingKind::ParkingFull => ShownBy::OperationsParked,
+        FindingKind::ResultsChanged
+        | FindingKind::ResultsDiffer
+        | FindingKind::OutputsDiffer
+        | FindingKind::ValuesDropped => ShownBy::StateDiverged,
+        FindingKind::RetentionDiffers
+        | FindingKind::ChunkDamaged
+        | FindingKind::HistoryCopying
+        | FindingKind::HistoryLacking
+        | FindingKind::HistoryLost => ShownBy::HistoryIncomplete,
+        FindingKind::ConsumerOutOfRange
+        | FindingKind::ConsumerTooManyQueues
+        | FindingKind::ConsumerChunkDamaged
+        | FindingKind::ConsumerNearRetention
+        | FindingKind::ConsumerPaused
+        | FindingKind::ConsumerWithoutWorkers
+        | FindingKind::ConsumerParked
+        | FindingKind::ConsumerFailing
+        | FindingKind::ConsumerLongLease
+        | FindingKind::ConsumerWaitsForWorker
+        | FindingKind::ConsumerUnserved
+        | FindingKind::ConsumerBehind => ShownBy::RaftConsumer,
+        FindingKind::LogTimeAhead => ShownBy::Finding {
             reason: "LogTimeAhead",
             message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
                       of the Kubernetes nodes",
         },
-        Problem::LogTimeBehind => ShownBy::Finding {
+        FindingKind::LogTimeBehind => ShownBy::Finding {
             reason: "LogTimeBehind",
             message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
                       back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
         },
-        Problem::ClocksDiffer => ShownBy::Finding {
+        FindingKind::ClocksDiffer => ShownBy::Finding {
             reason: "ClocksDiffer",
             message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
         },
-        Problem::DiskStalled | Problem::NoLeaderDisksStalled => ShownBy::Finding {
+        FindingKind::DiskStalled | FindingKind::NoLeaderDisksStalled => ShownBy::Finding {
             reason: DISK_STALLED,
             message: "the disk completes no writes: check the volume",
         },
-        Problem::ParkingUnavailable => ShownBy::Finding {
+        FindingKind::ParkingUnavailable => ShownBy::Finding {
             reason: "ParkingUnavailable",
             message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
         },
-        Problem::Skipped => ShownBy::Finding {
+        FindingKind::Skipped => ShownBy::Finding {
             reason: "OperationsSkipped",
             message: "the replicator has skipped operations since its start, and does not try them again: read its log",
         },
@@ -130,7 +134,7 @@ struct Concern {
 }
 
 impl Concern {
-    fn of(finding: &Finding, cluster: &str) -> Option<Self> {
+    fn of(finding: &HealthFinding, cluster: &str) -> Option<Self> {
         let ShownBy::Finding { reason, message } = shown_by(finding.problem) else {
             return None;
         };
@@ -146,7 +150,7 @@ impl Concern {
             format!("in {}, ", pods.join(", "))
         };
         Some(Self {
-            is_notice: finding.impact == Impact::Notice,
+            is_notice: finding.impact == FindingImpact::Notice,
             reason,
             message: format!("{place}{message}; for details, run kubectl raft explain {cluster}"),
         })
@@ -169,7 +173,7 @@ impl Findings {
     /// a restart of the operator ends no problem.
     pub fn update(
         &mut self,
-        situation: &Situation<'_>,
+        situation: &ClusterHealth<'_>,
         cluster: &str,
         last: &RaftClusterStatus,
         now: Instant,

@@ -8,7 +8,7 @@ use kube::api::{Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::events::EventType;
 use kube::{Api, Client, Resource as _, ResourceExt as _};
-use raftlog_health::Situation;
+use raftlog_health::ClusterHealth;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -138,7 +138,7 @@ impl Reporter {
         let raft = raft_of(&observed.pods, desired.patience());
         let disks = disks::disks(&observed.pods, last);
         let nodes = observations(&observed.pods, &raft);
-        let situation = Situation::new(&nodes);
+        let situation = ClusterHealth::new(&nodes);
         let finding = self.findings.update(&situation, &self.key.name, last, now);
         let context = Context {
             now: clock,

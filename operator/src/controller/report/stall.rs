@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use raftlog_health::{Situation, Writes};
+use raftlog_health::{ClusterHealth, WriteAvailability};
 
 use super::debounce::Debounce;
 
@@ -14,8 +14,8 @@ pub struct Stall {
 
 impl Stall {
     /// Whether writes have waited for a while.
-    pub fn update(&mut self, situation: &Situation<'_>, now: Instant) -> bool {
-        let writes_wait = situation.writes() == Writes::Stalled;
+    pub fn update(&mut self, situation: &ClusterHealth<'_>, now: Instant) -> bool {
+        let writes_wait = situation.writes() == WriteAvailability::Stalled;
         self.debounce.update(writes_wait.then_some(()), now).is_some()
     }
 }

@@ -201,7 +201,7 @@ mod tests {
             desired: &desired,
             observed: &world.observed,
             raft: &raft,
-            situation: &raftlog_health::Situation::new(&nodes),
+            situation: &raftlog_health::ClusterHealth::new(&nodes),
             plan: &world.plan(),
             failures: &Failures::default(),
             watch_failure: None,

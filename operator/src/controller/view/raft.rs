@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_health::{Hidden, Observation, RaftStatusView};
+use raftlog_health::{LivenessEvidence, NodeObservation, RaftStatusView};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::pod::PodView;
@@ -23,14 +23,14 @@ pub fn raft_of(pods: &BTreeMap<u32, PodView>, patience: Duration) -> RaftStatusV
 
 /// The nodes that respond, of the leader's cluster if there is a leader, and the other voters that run: the leader or the kubelet reaches
 /// them, or they are about to be formed.
-pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Vec<Observation> {
+pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Vec<NodeObservation> {
     let is_own = |status: &&NodeStatus| {
         raft.leader
             .is_none_or(|(_, leader)| leader.cluster_id == status.cluster_id)
     };
     let responding = pods.values().filter_map(|pod| {
         let status = pod.node.as_ref().filter(is_own)?;
-        Some(Observation::answered(pod.name.clone(), status.clone()))
+        Some(NodeObservation::responded(pod.name.clone(), status.clone()))
     });
     let out_of_sight = |voter: &Member| {
         let pod = pods.get(&voter.node);
@@ -39,11 +39,11 @@ pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) ->
             Some(status) => status.cluster_id == 0,
             None => serves || raft.is_live(voter.member_id),
         };
-        runs.then(|| Observation {
+        runs.then(|| NodeObservation {
             unreachable_member: Some(voter.clone()),
-            hidden: Some(Hidden::Unknown),
+            liveness_evidence: Some(LivenessEvidence::Unknown),
             fails_probe: !serves,
-            ..Observation::default()
+            ..NodeObservation::default()
         })
     };
     responding.chain(raft.voters().filter_map(out_of_sight)).collect()

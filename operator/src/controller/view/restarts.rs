@@ -1,7 +1,7 @@
 //! Follows the progress of each pod's state machine since the pod's start. A container that runs may not listen, may still rebuild its
 //! state, or may rebuild another state than the other pods have.
 
-use raftlog_health::member::{self, Lag};
+use raftlog_health::member::{self, ExecutorLag};
 
 use super::Observed;
 use super::pod::PodView;
@@ -46,7 +46,7 @@ pub fn keeps_failing(pod: &PodView) -> bool {
     status.is_some_and(|status| {
         let failure = member::executor(status).and_then(|executor| executor.failure.as_ref());
         failure.is_some_and(|failure| failure.attempts >= ATTEMPTS_MAX)
-            || member::lag(status, u64::MAX) == Some(Lag::Stalled)
+            || member::lag(status, u64::MAX) == Some(ExecutorLag::Stalled)
     })
 }
 

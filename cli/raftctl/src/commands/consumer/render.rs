@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_health::{Finding, ObservedConsumer, words};
+use raftlog_health::{HealthFinding, ObservedConsumer, words};
 use raftlog_proto::v1::{Consumer, ConsumerOrder, ConsumerSettings, Queue, QueueState};
 
 use crate::{
@@ -194,7 +194,7 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
         .map(|(name, value)| format!("{name:<17}{value}"))
         .collect();
     let mut paragraphs = vec![lines.join("\n")];
-    paragraphs.extend(observed.findings().iter().map(Finding::render));
+    paragraphs.extend(observed.findings().iter().map(HealthFinding::render));
     paragraphs.join("\n\n")
 }
 

@@ -9,7 +9,7 @@ use raftlog_client::Error;
 use raftlog_delivery::{
     ATTEMPT_TIMEOUT, CommandLine, DeliveryEndpoint, ExecPerOperationEndpoint, WebhookEndpoint,
 };
-use raftlog_health::DeliverReason;
+use raftlog_health::DeliverProblemKind;
 use raftlog_net::listener::Connections;
 use raftlog_process::signals::Signals;
 use raftlog_proto::reason;
@@ -119,7 +119,7 @@ async fn work(
         let checked = check_files().await.map_err(CliError::usage);
         match checked.and_then(|()| common.client_with_timeout(CALL_TIMEOUT)) {
             Err(CliError::Exit { message, .. }) if keeps_trying => {
-                monitor.report_problem(DeliverReason::InvalidFile, message);
+                monitor.report_problem(DeliverProblemKind::InvalidFile, message);
             }
             Err(failure) => return Err(failure),
             Ok(client) => {

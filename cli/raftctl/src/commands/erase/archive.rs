@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_archive::erasures::{ArchiveErasureProgress, progress, progress_of_rules};
 use raftlog_archive::{ArchiveError, ArchiveLocation, ArchiveStore, CloudProvider, MissingDirectoryPolicy};
-use raftlog_health::Situation;
+use raftlog_health::ClusterHealth;
 use tokio::sync::Mutex;
 
 use super::EraseArgs;
@@ -44,7 +44,7 @@ impl ArchiveErasureChecker {
         let nodes = ClusterStatusCollector::new(common, RESPONSE_TIMEOUT)?
             .nodes()
             .await;
-        let cluster = Situation::new(&nodes)
+        let cluster = ClusterHealth::new(&nodes)
             .members
             .first()
             .map(|member| member.cluster_id);

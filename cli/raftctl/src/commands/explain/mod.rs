@@ -6,7 +6,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use raftlog_client::{Endpoint, OperationLog, Options};
-use raftlog_health::{ConsumersView, Finding, Observation, Situation, findings, member, notes};
+use raftlog_health::{ClusterHealth, ConsumersView, HealthFinding, NodeObservation, findings, member, notes};
 use raftlog_proto::v1::GetLogStatusResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -48,7 +48,7 @@ struct ClusterExplanation {
     /// The operation that was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<OperationLocation>,
-    findings: Vec<Finding>,
+    findings: Vec<HealthFinding>,
     /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
     #[serde(serialize_with = "consumers::serialize")]
@@ -67,7 +67,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Res
     if let Some(subject) = &arguments.subject {
         return Box::pin(subject::run(common, &nodes, subject, arguments.timeout)).await;
     }
-    let health = Situation::new(&nodes);
+    let health = ClusterHealth::new(&nodes);
     let consumers = consumers::check(
         common,
         &nodes,
@@ -121,7 +121,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &ExplainArgs) -> Res
 /// The logs of the replicators that respond, and the attributes of the operation if one of them has it.
 async fn read(
     common: &CommandContext,
-    nodes: &[Observation],
+    nodes: &[NodeObservation],
     index: u64,
     timeout: Duration,
 ) -> Result<(Vec<GetLogStatusResponse>, Option<OperationAttributesView>), CliError> {
@@ -143,7 +143,7 @@ async fn read(
     if logs.is_empty() && common.replicators.is_none() {
         logs = statuses(&log, replicators::serving_nodes(nodes), timeout).await;
     }
-    let cluster = Situation::new(nodes).clusters.first().copied();
+    let cluster = ClusterHealth::new(nodes).clusters.first().copied();
     let holder = logs.iter().find(|(_, status)| {
         (status.first_index..=status.commit_index).contains(&index)
             && cluster.is_none_or(|cluster| cluster == status.cluster_id)
@@ -183,7 +183,7 @@ fn render(explanation: &ClusterExplanation) -> String {
             None => location.text.clone(),
         }
     });
-    let findings = explanation.findings.iter().map(Finding::render);
+    let findings = explanation.findings.iter().map(HealthFinding::render);
     let paragraphs: Vec<String> = operation
         .chain(findings)
         .chain(explanation.summary.clone())

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_client::{Options, Selection};
-use raftlog_health::{Finding, Observation, Situation, findings};
+use raftlog_health::{ClusterHealth, HealthFinding, NodeObservation, findings};
 use raftlog_http_api::ConsumerJson;
 use serde::Serialize;
 
@@ -31,7 +31,7 @@ struct SubjectExplanation<'a> {
     /// `None` if they were not checked.
     consumers: Option<Vec<SubjectConsumerReport<'a>>>,
     /// The problems of the cluster. Those of consumers count only as causes, if they block this subject.
-    findings: Vec<Finding>,
+    findings: Vec<HealthFinding>,
     /// Lines that say what was not checked.
     notes: Vec<String>,
 }
@@ -62,7 +62,7 @@ struct SubjectConsumerReport<'a> {
 /// Fails if the subject is blocked, if the cluster has a problem, or if a part of the response is missing.
 pub(super) async fn run(
     common: &CommandContext,
-    nodes: &[Observation],
+    nodes: &[NodeObservation],
     subject: &str,
     timeout: Duration,
 ) -> Result<(), CliError> {
@@ -89,7 +89,7 @@ pub(super) async fn run(
         subject,
         operations,
         consumers,
-        findings: findings(&Situation::new(nodes), advice::IN_FINDINGS),
+        findings: findings(&ClusterHealth::new(nodes), advice::IN_FINDINGS),
         notes,
     };
     BufferedStdout::stdout().result(
@@ -144,7 +144,7 @@ impl SubjectExplanation<'_> {
         if self.consumers.as_ref().is_some_and(Vec::is_empty) {
             paragraphs.push(NO_CONSUMER.to_owned());
         }
-        paragraphs.extend(self.findings.iter().map(Finding::render));
+        paragraphs.extend(self.findings.iter().map(HealthFinding::render));
         paragraphs.extend(self.notes.iter().map(|note| format!("{note}.")));
         paragraphs.join("\n\n")
     }

@@ -194,7 +194,7 @@ async fn nodes(
 ) -> Result<Vec<Endpoint>, CliError> {
     let client = common.client(options)?;
     let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
-    let is_compared = |node: &&raftlog_health::Observation| {
+    let is_compared = |node: &&raftlog_health::NodeObservation| {
         node.unreachable_member.is_none() || common.replicators.is_none()
     };
     let endpoints = nodes

@@ -28,7 +28,7 @@ impl ChunkScrubView {
         Self {
             node,
             scrubbed: awaited.is_some_and(|awaited| awaited <= status.finished),
-            scrub_time: words::moment(status.finished_time_micros),
+            scrub_time: words::rfc3339(status.finished_time_micros),
             remaining_bytes: status.remaining_bytes,
             audit_pending: status.audit_pending,
             damaged: (status.damaged_first > 0)

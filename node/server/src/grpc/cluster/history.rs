@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raftlog_access::Permission;
 use raftlog_core::{HistoryState, Input, Leader, MembershipChange};
-use raftlog_health::{Copies, NotLost, history, member, words};
+use raftlog_health::{HistoryLossRejection, HistoryReplicas, history, member, words};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::MemberId;
@@ -36,8 +36,8 @@ struct Statuses {
 }
 
 impl Statuses {
-    fn copies(&self) -> Copies<'_> {
-        Copies::new(
+    fn copies(&self) -> HistoryReplicas<'_> {
+        HistoryReplicas::new(
             member::configuration(&self.own),
             self.others.iter().chain([&self.own]),
         )
@@ -87,7 +87,7 @@ impl ClusterService {
         loop {
             let statuses = self.statuses().await;
             let copies = statuses.copies();
-            if copies.can_spare(&leaving) {
+            if copies.can_remove(&leaving) {
                 return Ok(());
             }
             if Instant::now() >= until {
@@ -173,7 +173,7 @@ fn may_have_moved_history(leader: &raftlog_core::Status) -> bool {
     is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
 }
 
-fn last_copy(copies: &Copies<'_>) -> Status {
+fn last_copy(copies: &HistoryReplicas<'_>) -> Status {
     refusal::invalid_change(match copies.whole().as_slice() {
         [] => "no member is known to have the whole history, so the change may remove its last copy: see 'raftctl explain'".to_owned(),
         whole => format!(
@@ -184,14 +184,16 @@ fn last_copy(copies: &Copies<'_>) -> Status {
     })
 }
 
-fn not_lost(node: u32, why: &NotLost) -> Status {
+fn not_lost(node: u32, why: &HistoryLossRejection) -> Status {
     let message = match why {
-        NotLost::NotLacking => format!("node {node} has no lost history to give up: see 'raftctl explain'"),
-        NotLost::HeldBy(nodes) => format!(
+        HistoryLossRejection::NotLacking => {
+            format!("node {node} has no lost history to give up: see 'raftctl explain'")
+        }
+        HistoryLossRejection::HeldBy(nodes) => format!(
             "the history that node {node} lacks is still on {}: let node {node} copy it, and see 'raftctl explain'",
             words::nodes(nodes)
         ),
-        NotLost::MaybeHeldBy(nodes) => format!(
+        HistoryLossRejection::MaybeHeldBy(nodes) => format!(
             "the history that node {node} lacks may still be on {}: see 'raftctl explain'; if the history of a node is lost for good, \
              say so with --lost NODE",
             words::nodes(nodes)

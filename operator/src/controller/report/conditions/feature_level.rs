@@ -1,7 +1,7 @@
 //! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
 
 use kube::ResourceExt as _;
-use raftlog_health::{Holdback, UpgradeRollback};
+use raftlog_health::{FeatureLevelLagReason, UpgradeRollback};
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::Context;
@@ -12,8 +12,11 @@ use crate::text::excerpt;
 impl Context<'_> {
     pub(super) fn feature_level_pending(&self) -> ConditionState {
         let level = self.observed.feature_levels().level;
-        let (reason, why) = match (self.situation.leading(), self.situation.holdback(level)) {
-            (None, _) | (_, Some(Holdback::NoLeader)) => {
+        let (reason, why) = match (
+            self.situation.leader_status(),
+            self.situation.feature_level_lag_reason(level),
+        ) {
+            (None, _) | (_, Some(FeatureLevelLagReason::NoLeader)) => {
                 let message = "only a leader knows whether the feature level can be raised";
                 return ConditionState::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
             }
@@ -22,8 +25,10 @@ impl Context<'_> {
                     format!("the cluster is at feature level {level}, the highest that its nodes support");
                 return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
             }
-            (_, Some(Holdback::OldLeader(node))) => ("OldNode", self.old_container(node, "node")),
-            (_, Some(Holdback::Wait(wait, rollback))) => self.cause(wait, &rollback),
+            (_, Some(FeatureLevelLagReason::OldLeader(node))) => {
+                ("OldNode", self.old_container(node, "node"))
+            }
+            (_, Some(FeatureLevelLagReason::Wait(wait, rollback))) => self.cause(wait, &rollback),
         };
         let message = format!("the cluster is at feature level {level}: {why}");
         ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)

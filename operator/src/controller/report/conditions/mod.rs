@@ -23,7 +23,7 @@ mod tls;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use raftlog_health::{RaftStatusView, Situation};
+use raftlog_health::{ClusterHealth, RaftStatusView};
 use raftlog_proto::v1::NodeStatus;
 
 use super::condition::{ConditionState, EXECUTOR_FAILING};
@@ -50,7 +50,7 @@ pub struct Context<'a> {
     /// The leader's view of the cluster.
     pub raft: &'a RaftStatusView<'a>,
     /// The state of the cluster as its clients experience it.
-    pub situation: &'a Situation<'a>,
+    pub situation: &'a ClusterHealth<'a>,
     /// The next step.
     pub plan: &'a Plan,
     /// Steps that fail.

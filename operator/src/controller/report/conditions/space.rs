@@ -1,7 +1,7 @@
 //! Full disks and logs, volumes that are filling, and snapshots that fail, as parts of the conditions Available and Degraded.
 
-use raftlog_health::Writes;
-use raftlog_health::member::{self, Lack};
+use raftlog_health::WriteAvailability;
+use raftlog_health::member::{self, MemberSpaceShortage};
 use raftlog_proto::v1::NodeStatus;
 
 use super::{Context, degraded_by};
@@ -28,18 +28,20 @@ impl Context<'_> {
         let writes = match self.situation.writes() {
             // Nodes of different clusters are the more urgent problem.
             _ if self.situation.clusters.len() > 1 => return None,
-            _ if self.situation.majority_needs_disk_space() => Writes::NoSpace(Some(Lack::Disk)),
+            _ if self.situation.majority_needs_disk_space() => {
+                WriteAvailability::NoSpace(Some(MemberSpaceShortage::Disk))
+            }
             writes => writes,
         };
         let (reason, why) = match writes {
-            Writes::NoSpace(Some(Lack::Disk)) => (DISK_FULL, self.full_disks()),
-            Writes::NoSpace(Some(Lack::Log)) => (LOG_FULL, self.full_logs()),
-            Writes::NoSpace(None) => (
+            WriteAvailability::NoSpace(Some(MemberSpaceShortage::Disk)) => (DISK_FULL, self.full_disks()),
+            WriteAvailability::NoSpace(Some(MemberSpaceShortage::Log)) => (LOG_FULL, self.full_logs()),
+            WriteAvailability::NoSpace(None) => (
                 DISK_FULL,
                 "the leader reports that the disks or logs of too many members are full: raise spec.storage.size, or see ExecutorFailing".into(),
             ),
-            Writes::Stalled if self.is_stalled => {
-                let votes = |status: &NodeStatus| self.situation.voters_here().any(|voter| voter.member_id == status.member_id);
+            WriteAvailability::Stalled if self.is_stalled => {
+                let votes = |status: &NodeStatus| self.situation.reachable_voters().any(|voter| voter.member_id == status.member_id);
                 let pods = self.pods_with(|status| status.disk_stalled && votes(status));
                 let message = format!("submissions wait, as the disk completes no writes in {pods}: check the volumes");
                 return Some((DISK_STALLED, message));
@@ -51,15 +53,15 @@ impl Context<'_> {
 
     /// Any full disk or log, whether submissions are refused or not.
     pub(super) fn lack_of_space(&self) -> Option<ConditionState> {
-        let lacks = self.observed.statuses().filter_map(member::lack);
+        let lacks = self.observed.statuses().filter_map(member::space_shortage);
         Some(match lacks.min()? {
-            Lack::Disk => degraded_by(DISK_FULL, self.full_disks()),
-            Lack::Log => degraded_by(LOG_FULL, self.full_logs()),
+            MemberSpaceShortage::Disk => degraded_by(DISK_FULL, self.full_disks()),
+            MemberSpaceShortage::Log => degraded_by(LOG_FULL, self.full_logs()),
         })
     }
 
     fn full_disks(&self) -> String {
-        let pods = self.pods_with(|status| member::lack(status) == Some(Lack::Disk));
+        let pods = self.pods_with(|status| member::space_shortage(status) == Some(MemberSpaceShortage::Disk));
         match (self.next_replacement(), self.growth_obstacle()) {
             (Some(next), _) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
@@ -80,7 +82,7 @@ impl Context<'_> {
     }
 
     fn full_logs(&self) -> String {
-        let pods = self.pods_with(|status| member::lack(status) == Some(Lack::Log));
+        let pods = self.pods_with(|status| member::space_shortage(status) == Some(MemberSpaceShortage::Log));
         format!(
             "the log has reached its maximum size in {pods}: the replicator has to execute more operations, see ExecutorFailing and \
              ExecutionLagging"

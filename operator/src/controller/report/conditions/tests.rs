@@ -61,7 +61,7 @@ fn states(
     missing(0);
     let mut stall = crate::controller::report::stall::Stall::default();
     let nodes = observations(&world.observed.pods, &raft);
-    let situation = Situation::new(&nodes);
+    let situation = ClusterHealth::new(&nodes);
     assert!(!stall.update(&situation, start));
     let mut findings = Findings::default();
     let mut finding = |now| findings.update(&situation, "demo", &RaftClusterStatus::default(), now);
@@ -865,7 +865,7 @@ fn a_single_stalled_disk_is_reported_and_stays_so_after_a_restart_of_the_operato
     };
     let raft = raft_of(&world.observed.pods, world.desired().patience());
     let nodes = observations(&world.observed.pods, &raft);
-    let at_once = Findings::default().update(&Situation::new(&nodes), "demo", &last, Instant::now());
+    let at_once = Findings::default().update(&ClusterHealth::new(&nodes), "demo", &last, Instant::now());
     assert_eq!(at_once, Some(degraded));
 }
 

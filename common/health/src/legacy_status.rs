@@ -174,7 +174,7 @@ mod tests {
         };
         let mut status = crate::tests::fixture::healthy(1).status.unwrap();
         status.unreachable = vec![unreachable(2), unreachable(99)];
-        let observed = crate::Observation::answered(String::new(), status);
+        let observed = crate::NodeObservation::responded(String::new(), status);
         assert_eq!(observed.status.unwrap().unreachable, [unreachable(2)]);
     }
 }

@@ -1,44 +1,45 @@
-//! The rules that need the statuses of all members: the leader, the majority, and what becomes of writes.
+//! The rules that need the statuses of all members: the leader, the majority, and write availability.
 //!
-//! Only the cluster with the most members that answer is judged. A voter is counted once: by its status, or as out of sight.
+//! Only the cluster with the most reachable members is evaluated. A voter is counted once: by its status, or by indirect evidence that it
+//! is alive.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind, Member, NodeStatus, ParkingStatus};
 
 use crate::{
-    copies::Copies,
-    member::{self, Lack},
-    observation::{Hidden, Observation},
+    history_replicas::HistoryReplicas,
+    member::{self, MemberSpaceShortage},
+    observation::{LivenessEvidence, NodeObservation},
     raft_status_view::{newest_configuration, progress},
     rollback::UpgradeRollback,
     words,
 };
 
-/// A member that has answered the leader within this time works, even if it cannot be reached from here.
+/// A member that has responded to the leader within this time works, even if it cannot be reached from here.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
 
 /// Whether submissions succeed, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Writes {
-    /// It is committed.
-    Continue,
-    /// The leader answers a member, and gives no status here.
+pub enum WriteAvailability {
+    /// Submissions are committed.
+    Available,
+    /// The leader responds to a member, but gives no status here.
     Unknown,
-    /// It waits for a leader.
+    /// Submissions wait for a leader.
     NoLeader,
     /// The leader has not noticed yet that it has lost its majority.
     NoMajority,
     /// Too many disks or logs are full; `None` if only the leader knows which.
-    NoSpace(Option<Lack>),
+    NoSpace(Option<MemberSpaceShortage>),
     /// Too many disks complete nothing.
     Stalled,
 }
 
 /// Why the feature level is below what a member supports.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Holdback<'a> {
-    /// Only the leader knows, and it does not answer.
+pub enum FeatureLevelLagReason<'a> {
+    /// Only the leader knows, and it does not respond.
     NoLeader,
     /// The leader, with this node number, does not know that there is a higher level.
     OldLeader(u32),
@@ -46,7 +47,7 @@ pub enum Holdback<'a> {
     Wait(&'a FeatureLevelWait, UpgradeRollback),
 }
 
-impl std::fmt::Display for Holdback<'_> {
+impl std::fmt::Display for FeatureLevelLagReason<'_> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::NoLeader => {
@@ -71,20 +72,21 @@ impl std::fmt::Display for Holdback<'_> {
     }
 }
 
-/// The gathered status of a cluster.
+/// The health of a cluster, derived from the observations of all its nodes.
 #[derive(Debug)]
-pub struct Situation<'a> {
-    pub(crate) nodes: &'a [Observation],
-    /// The members that answer, by node number.
+pub struct ClusterHealth<'a> {
+    pub(crate) nodes: &'a [NodeObservation],
+    /// The members that respond, by node number.
     pub members: Vec<&'a NodeStatus>,
-    /// Nodes that answer and belong to no cluster.
+    /// Nodes that respond and belong to no cluster.
     pub(crate) unformed: Vec<&'a NodeStatus>,
     /// The IDs of all clusters that were found, that with most members first.
     pub clusters: Vec<u64>,
-    /// Number of the leader. The word of followers is not enough while it is silent: they notice its end only after an election timeout.
+    /// Number of the leader. The reports of followers are not enough while it is unreachable: they notice its failure only after an
+    /// election timeout.
     pub leader: Option<u32>,
-    /// Number of a node that followers still take for the leader, and that does not answer.
-    pub silent_leader: Option<u32>,
+    /// Number of a node that followers still consider the leader, and that does not respond.
+    pub unreachable_leader: Option<u32>,
     /// The latest term.
     pub term: u64,
     /// The members in the leader's configuration, or else in the newest.
@@ -93,9 +95,9 @@ pub struct Situation<'a> {
     pub voters: usize,
 }
 
-impl<'a> Situation<'a> {
+impl<'a> ClusterHealth<'a> {
     /// Finds the cluster and its leader.
-    pub fn new(nodes: &'a [Observation]) -> Self {
+    pub fn new(nodes: &'a [NodeObservation]) -> Self {
         let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
         let (unformed, mut members): (Vec<_>, Vec<_>) = statuses.partition(|status| status.cluster_id == 0);
         let mut sizes = BTreeMap::new();
@@ -120,9 +122,10 @@ impl<'a> Situation<'a> {
             .max_by_key(recency);
         let leading = hearing.filter(|status| member::leads(status));
         let named = hearing.and_then(member::leader);
-        let leads_out_of_sight =
-            |node: &Observation| node.hidden.is_some_and(Hidden::leads) && node.unreachable_node == named;
-        let is_confirmed = leading.is_some() || nodes.iter().any(leads_out_of_sight);
+        let leads_out_of_visibility = |node: &NodeObservation| {
+            node.liveness_evidence.is_some_and(LivenessEvidence::leads) && node.unreachable_node == named
+        };
+        let is_confirmed = leading.is_some() || nodes.iter().any(leads_out_of_visibility);
         let is_absent = !members.iter().any(|status| Some(status.node) == named);
         let configuration = newest_configuration(leading.into_iter())
             .or_else(|| newest_configuration(current()))
@@ -133,7 +136,7 @@ impl<'a> Situation<'a> {
             unformed,
             clusters,
             leader: named.filter(|_| is_confirmed),
-            silent_leader: named.filter(|_| !is_confirmed && is_absent),
+            unreachable_leader: named.filter(|_| !is_confirmed && is_absent),
             term: latest.map_or(0, |status| status.term),
             configuration,
             voters: configuration.iter().filter(|member| member.voter).count(),
@@ -141,15 +144,15 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// The status of the leader, if it answers here.
-    pub fn leading(&self) -> Option<&'a NodeStatus> {
+    /// The status of the leader, if it is reachable from here.
+    pub fn leader_status(&self) -> Option<&'a NodeStatus> {
         let leads = |status: &&NodeStatus| member::leads(status) && Some(status.node) == self.leader;
         self.members.iter().copied().find(leads)
     }
 
-    /// The copies of the history.
-    pub fn copies(&self) -> Copies<'a> {
-        Copies::new(self.configuration, self.members.iter().copied())
+    /// The replicas of the history.
+    pub fn history_replicas(&self) -> HistoryReplicas<'a> {
+        HistoryReplicas::new(self.configuration, self.members.iter().copied())
     }
 
     /// The numbers of the members for which this holds.
@@ -158,7 +161,7 @@ impl<'a> Situation<'a> {
         members.map(|status| status.node).collect()
     }
 
-    /// The highest feature level that a member uses; `None` if none answers. Versions without levels are at 1.
+    /// The highest feature level that a member uses; `None` if none responds. Versions without levels are at 1.
     pub fn feature_level(&self) -> Option<u32> {
         self.members
             .iter()
@@ -167,7 +170,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Why a cluster at `level` stays below what a member supports; `None` if it does not.
-    pub fn holdback(&self, level: u32) -> Option<Holdback<'a>> {
+    pub fn feature_level_lag_reason(&self, level: u32) -> Option<FeatureLevelLagReason<'a>> {
         if self
             .members
             .iter()
@@ -175,53 +178,57 @@ impl<'a> Situation<'a> {
         {
             return None;
         }
-        let Some(leader) = self.leading() else {
-            return Some(Holdback::NoLeader);
+        let Some(leader) = self.leader_status() else {
+            return Some(FeatureLevelLagReason::NoLeader);
         };
-        let old = (leader.feature_level_max <= level).then_some(Holdback::OldLeader(leader.node));
+        let old =
+            (leader.feature_level_max <= level).then_some(FeatureLevelLagReason::OldLeader(leader.node));
         let wait = leader.feature_level_wait.as_ref();
-        wait.map(|wait| Holdback::Wait(wait, UpgradeRollback::of(self, level)))
+        wait.map(|wait| FeatureLevelLagReason::Wait(wait, UpgradeRollback::of(self, level)))
             .or(old)
     }
 
     /// The parked operations by node number, without the copies that followers hold of what the leader has parked.
     pub fn parking(&self) -> Vec<(u32, &'a ParkingStatus)> {
-        let has_leaders_word = self.leading().and_then(member::parking).is_some();
+        let has_leaders_word = self.leader_status().and_then(member::parking).is_some();
         let members = self.members.iter().copied();
         members
-            .filter(|status| !(has_leaders_word && member::leaves_execution(status)))
+            .filter(|status| !(has_leaders_word && member::defers_execution_to_leader(status)))
             .filter_map(|status| Some((status.node, member::parking(status)?)))
             .collect()
     }
 
     /// Whether submissions succeed now.
-    pub fn writes(&self) -> Writes {
-        let Some(leader) = self.leading() else {
-            return self.leader.map_or(Writes::NoLeader, |_| Writes::Unknown);
+    pub fn writes(&self) -> WriteAvailability {
+        let Some(leader) = self.leader_status() else {
+            return self
+                .leader
+                .map_or(WriteAvailability::NoLeader, |_| WriteAvailability::Unknown);
         };
         if !self.has_majority_without(|_| false) {
-            Writes::NoMajority
+            WriteAvailability::NoMajority
         } else if self.lacks_space(leader) {
-            let of_voters = || self.voters_here().filter_map(member::lack).min();
-            Writes::NoSpace(member::lack(leader).or_else(of_voters))
+            let of_voters = || self.reachable_voters().filter_map(member::space_shortage).min();
+            WriteAvailability::NoSpace(member::space_shortage(leader).or_else(of_voters))
         } else if self.has_majority_without(cannot_store) {
-            Writes::Continue
+            WriteAvailability::Available
         } else {
-            Writes::Stalled
+            WriteAvailability::Stalled
         }
     }
 
-    /// The leader refuses submissions unless it and a majority have space, and says so. A leader of version 0.1.0, which reports no commit,
-    /// does not say it. It also refuses them while it needs a follower with a full log, because the others do not keep up.
+    /// The leader rejects submissions unless it and a majority have space, and says so. A leader of version 0.1.0, which reports no commit,
+    /// does not say it. It also rejects them while it needs a follower with a full log, because the others do not keep up.
     fn lacks_space(&self, leader: &NodeStatus) -> bool {
-        let needs_full_log = leader.git_commit.is_empty() && self.voters_here().any(|status| status.log_full);
+        let needs_full_log =
+            leader.git_commit.is_empty() && self.reachable_voters().any(|status| status.log_full);
         let is_behind = |status: &NodeStatus| {
             progress(leader, status.member_id).is_some_and(|progress| !progress.caught_up)
         };
         leader.lacks_room
-            || member::lack(leader).is_some()
+            || member::space_shortage(leader).is_some()
             || !self.has_majority_without(|status| {
-                member::lack(status).is_some() || needs_full_log && is_behind(status)
+                member::space_shortage(status).is_some() || needs_full_log && is_behind(status)
             })
     }
 
@@ -233,8 +240,11 @@ impl<'a> Situation<'a> {
 
     /// Whether there is a leader, and a majority of the voters is ready for clients.
     pub fn has_ready_majority(&self) -> bool {
-        let unready = self.voters_here().filter(|status| !status.ready).count();
-        let failing = self.voters_elsewhere().filter(|node| node.fails_probe).count();
+        let unready = self.reachable_voters().filter(|status| !status.ready).count();
+        let failing = self
+            .unreachable_working_voters()
+            .filter(|node| node.fails_probe)
+            .count();
         self.leader.is_some() && self.working_voters() - unready - failing >= self.majority()
     }
 
@@ -242,13 +252,13 @@ impl<'a> Situation<'a> {
     pub fn is_available(&self) -> bool {
         let is_writable = match self.writes() {
             // Disks and logs tend to fill up on all members at once.
-            Writes::Unknown => !self.members.iter().copied().any(cannot_store),
-            writes => writes == Writes::Continue,
+            WriteAvailability::Unknown => !self.members.iter().copied().any(cannot_store),
+            writes => writes == WriteAvailability::Available,
         };
         is_writable && self.has_ready_majority()
     }
 
-    /// Whether any member of a cluster answers.
+    /// Whether any member of a cluster responds.
     pub fn has_members(&self) -> bool {
         !self.members.is_empty()
     }
@@ -260,17 +270,18 @@ impl<'a> Situation<'a> {
 
     /// Whether the working voters are a majority without those that fail.
     pub(crate) fn has_majority_without(&self, fails: impl Fn(&NodeStatus) -> bool) -> bool {
-        let failing = self.voters_here().filter(|status| fails(status));
+        let failing = self.reachable_voters().filter(|status| fails(status));
         self.working_voters() - failing.count() >= self.majority()
     }
 
-    /// The number of voters that answer, here or to the leader, or are out of sight, without those that are cut off from an existing leader.
+    /// The number of voters that respond, here or to the leader, or are presumed alive, without those that are cut off from an existing
+    /// leader.
     pub fn working_voters(&self) -> usize {
-        self.voters_here().count() + self.voters_elsewhere().count()
+        self.reachable_voters().count() + self.unreachable_working_voters().count()
     }
 
-    /// The working voters that answer here. A voter may not have heard yet of a leader that has just been elected.
-    pub fn voters_here(&self) -> impl Iterator<Item = &'a NodeStatus> {
+    /// The working voters that are reachable from here. A voter may not have heard yet of a leader that has just been elected.
+    pub fn reachable_voters(&self) -> impl Iterator<Item = &'a NodeStatus> {
         self.members.iter().copied().filter(|status| {
             let mut listed = self.configuration.iter();
             listed.any(|member| member.voter && member.member_id == status.member_id)
@@ -281,43 +292,44 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// The working voters that do not answer here.
-    fn voters_elsewhere(&self) -> impl Iterator<Item = &'a Observation> {
+    /// The working voters that are unreachable from here.
+    fn unreachable_working_voters(&self) -> impl Iterator<Item = &'a NodeObservation> {
         self.nodes.iter().filter(|node| {
             let member = node.unreachable_member.as_ref();
-            member.is_some_and(|member| member.voter) && (node.hidden.is_some() || self.answers_leader(node))
-                || node.hidden.is_some_and(Hidden::leads)
+            member.is_some_and(|member| member.voter)
+                && (node.liveness_evidence.is_some() || self.responds_to_leader(node))
+                || node.liveness_evidence.is_some_and(LivenessEvidence::leads)
         })
     }
 
-    /// Whether a member that cannot be reached from here answers the leader.
-    pub fn answers_leader(&self, node: &Observation) -> bool {
+    /// Whether a member that cannot be reached from here responds to the leader.
+    pub fn responds_to_leader(&self, node: &NodeObservation) -> bool {
         let member = node.unreachable_member.as_ref();
         member.is_some_and(|member| self.has_contact(member.member_id))
     }
 
-    /// The time since a member has answered the leader, in milliseconds.
+    /// The time since a member last responded to the leader, in milliseconds.
     pub fn last_contact(&self, member_id: u64) -> Option<u64> {
-        Some(progress(self.leading()?, member_id)?.last_contact_milliseconds)
+        Some(progress(self.leader_status()?, member_id)?.last_contact_milliseconds)
     }
 
     fn has_contact(&self, member_id: u64) -> bool {
         let contact = self.last_contact(member_id).map(Duration::from_millis);
         contact.is_some_and(|contact| contact <= CONTACT_MAX)
             && self
-                .leading()
+                .leader_status()
                 .is_some_and(|leader| !member::fails_to_reach(leader, member_id))
     }
 
-    /// The member whose number a node without a cluster has.
-    fn namesake(&self, unformed: &NodeStatus) -> Option<&'a Member> {
+    /// The member that has the same node number as this node without a cluster.
+    fn member_with_same_number(&self, unformed: &NodeStatus) -> Option<&'a Member> {
         let mut members = self.configuration.iter();
         members.find(|member| member.node == unformed.node && member.member_id != unformed.member_id)
     }
 
-    /// The working member whose number a node without a cluster has.
-    pub(crate) fn working_namesake(&self, unformed: &NodeStatus) -> Option<&'a Member> {
-        self.namesake(unformed).filter(|member| {
+    /// The working member that has the same node number as this node without a cluster.
+    pub(crate) fn working_member_with_same_number(&self, unformed: &NodeStatus) -> Option<&'a Member> {
+        self.member_with_same_number(unformed).filter(|member| {
             let answers_here = self.members.iter().any(|view| view.member_id == member.member_id);
             let is_displaced = self
                 .nodes
@@ -331,7 +343,8 @@ impl<'a> Situation<'a> {
     pub(crate) fn has_lost_data(&self, node: u32) -> bool {
         self.unformed.iter().filter(|view| view.node == node).any(|view| {
             let has_address = |member: &Member| member.peer_address == view.peer_address;
-            self.namesake(view).is_some_and(has_address) && self.working_namesake(view).is_none()
+            self.member_with_same_number(view).is_some_and(has_address)
+                && self.working_member_with_same_number(view).is_none()
         })
     }
 
@@ -349,18 +362,22 @@ impl<'a> Situation<'a> {
     pub(crate) fn effect_on_writes(&self) -> String {
         let working = self.working_voters();
         let majority = self.majority();
-        let obstacle = match self.writes() {
-            Writes::Continue => None,
-            Writes::Unknown => {
+        let blocker = match self.writes() {
+            WriteAvailability::Available => None,
+            WriteAvailability::Unknown => {
                 Some("It is unknown from here whether writes succeed, but a member hears from the leader")
             }
-            Writes::NoLeader => Some("Without a leader, writes and linearizable reads wait"),
-            Writes::NoMajority => Some("Without a majority, writes and linearizable reads wait"),
-            Writes::NoSpace(_) => Some("Too few of the other voters have room, so submissions are refused"),
-            Writes::Stalled => Some("Too few of the other voters have a working disk, so writes wait"),
+            WriteAvailability::NoLeader => Some("Without a leader, writes and linearizable reads wait"),
+            WriteAvailability::NoMajority => Some("Without a majority, writes and linearizable reads wait"),
+            WriteAvailability::NoSpace(_) => {
+                Some("Too few of the other voters have room, so submissions are refused")
+            }
+            WriteAvailability::Stalled => {
+                Some("Too few of the other voters have a working disk, so writes wait")
+            }
         };
-        if let Some(obstacle) = obstacle {
-            return obstacle.to_owned();
+        if let Some(blocker) = blocker {
+            return blocker.to_owned();
         }
         let spare = match working.saturating_sub(majority) {
             0 => "no other voter may fail".to_owned(),
@@ -378,7 +395,7 @@ impl<'a> Situation<'a> {
             format!("node {leader} leads term {}, and ", self.term)
         });
         let members = self.nodes_with(|_| true);
-        let verb = words::either(members.len(), "is", "are");
+        let verb = words::pluralize(members.len(), "is", "are");
         format!(
             "Nothing is wrong: {leader}{} {verb} ready.",
             words::nodes(&members)
@@ -387,5 +404,5 @@ impl<'a> Situation<'a> {
 }
 
 fn cannot_store(status: &NodeStatus) -> bool {
-    status.disk_stalled || member::lack(status).is_some()
+    status.disk_stalled || member::space_shortage(status).is_some()
 }

@@ -1,22 +1,22 @@
-//! Counts the copies of a cluster's history, and decides whether a member may leave or give history up.
+//! Counts the replicas of a cluster's history, and decides whether a member may leave, or abandon missing history.
 //!
-//! A member has the *whole* history if its own is intact, begins no later than that of any other member, and reaches the logs of all
-//! nodes. Without the last rule, an empty new member would count as a copy.
+//! A member has the *whole* history if its own is intact, begins no later than that of any other member, and reaches the logs of all nodes.
+//! Without the last rule, an empty new member would count as a replica.
 
 use raftlog_proto::v1::{HistoryState, Member, NodeStatus};
 
 use crate::history;
 
-/// The members of a configuration, each with its status if it has answered.
+/// The members of a configuration, each with its status if it has responded.
 #[derive(Debug)]
-pub struct Copies<'a> {
+pub struct HistoryReplicas<'a> {
     members: Vec<(&'a Member, Option<&'a NodeStatus>)>,
 }
 
-/// Why a member must not give up the history that it lacks. The numbers are those of nodes.
+/// Why a member must not abandon the history that it lacks. The numbers are those of nodes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum NotLost {
-    /// It lacks nothing before its node's log, or its copy advances.
+pub enum HistoryLossRejection {
+    /// The member lacks nothing before its node's log, or is making progress in copying it.
     NotLacking,
     /// These members have that history.
     HeldBy(Vec<u32>),
@@ -24,7 +24,7 @@ pub enum NotLost {
     MaybeHeldBy(Vec<u32>),
 }
 
-impl<'a> Copies<'a> {
+impl<'a> HistoryReplicas<'a> {
     /// Statuses of nodes that the configuration does not list are ignored.
     pub fn new(configuration: &'a [Member], statuses: impl IntoIterator<Item = &'a NodeStatus>) -> Self {
         let statuses: Vec<&NodeStatus> = statuses.into_iter().collect();
@@ -44,35 +44,35 @@ impl<'a> Copies<'a> {
     }
 
     /// The statuses of the members that keep all operations.
-    fn keepers(&self) -> impl Iterator<Item = &'a NodeStatus> {
+    fn retaining_all(&self) -> impl Iterator<Item = &'a NodeStatus> {
         self.statuses().filter(|status| history::state(status).is_some())
     }
 
-    /// Whether a member that answers relies on its replicator for old operations.
+    /// Whether a reachable member relies on its replicator for old operations.
     pub fn has_moved(&self) -> bool {
         self.statuses().any(history::has_moved)
     }
 
-    /// The first operation of the whole history; `None` if no member that answers keeps all operations.
+    /// The first operation of the whole history; `None` if no reachable member keeps all operations.
     pub fn first_index(&self) -> Option<u64> {
         let counts = |status: &&NodeStatus| {
             self.reaches_all_logs(status) || history::has_moved(status) && status.commit_index > 0
         };
-        self.keepers()
+        self.retaining_all()
             .filter(counts)
             .map(|status| status.first_index)
             .min()
     }
 
     fn reaches_all_logs(&self, status: &NodeStatus) -> bool {
-        self.keepers().all(|other| reaches_log_of(status, other))
+        self.retaining_all().all(|other| reaches_log_of(status, other))
     }
 
     fn holders(&self) -> impl Iterator<Item = &'a NodeStatus> {
         let first = self.first_index();
         // While every log begins at index 1, even a member without operations reaches them all.
-        let is_history_empty = self.keepers().all(|status| status.commit_index == 0);
-        self.keepers()
+        let is_history_empty = self.retaining_all().all(|status| status.commit_index == 0);
+        self.retaining_all()
             .filter(move |status| is_history_empty || status.last_index > 0)
             .filter(move |status| {
                 history::is_intact(status)
@@ -86,7 +86,7 @@ impl<'a> Copies<'a> {
         self.holders().map(|status| status.node).collect()
     }
 
-    /// The node numbers of the members that do not answer, or whose replicators do not.
+    /// The node numbers of the members that do not respond, or whose replicators do not.
     pub fn unknown(&self) -> Vec<u32> {
         let unknown = self
             .members
@@ -109,8 +109,8 @@ impl<'a> Copies<'a> {
             > 1
     }
 
-    /// Whether the members with these IDs may be removed. A whole copy has to remain, unless they have nothing that the others need.
-    pub fn can_spare(&self, leaving: &[u64]) -> bool {
+    /// Whether the members with these IDs may be removed. A whole replica has to remain, unless they have nothing that the others need.
+    pub fn can_remove(&self, leaving: &[u64]) -> bool {
         let mut removed = self
             .members
             .iter()
@@ -131,9 +131,9 @@ impl<'a> Copies<'a> {
 
     /// Checks that no member can give `own` the history that it lacks. The administrator has declared the members with the IDs `lost` to
     /// be without it, which counts unless they are known to have it.
-    pub fn check_loss(&self, own: &NodeStatus, lost: &[u64]) -> Result<(), NotLost> {
+    pub fn check_loss(&self, own: &NodeStatus, lost: &[u64]) -> Result<(), HistoryLossRejection> {
         if !history::can_begin_later(own) {
-            return Err(NotLost::NotLacking);
+            return Err(HistoryLossRejection::NotLacking);
         }
         // Members that have accepted the loss begin later.
         let begins_in_time = |status: &NodeStatus| status.first_index <= own.first_index;
@@ -142,7 +142,7 @@ impl<'a> Copies<'a> {
         });
         let holders: Vec<u32> = holders.map(|status| status.node).collect();
         if !holders.is_empty() {
-            return Err(NotLost::HeldBy(holders));
+            return Err(HistoryLossRejection::HeldBy(holders));
         }
         let may_hold = |status: &NodeStatus| {
             begins_in_time(status) && history::is_in_doubt(status) && !history::is_lacking(status)
@@ -155,7 +155,7 @@ impl<'a> Copies<'a> {
         if doubtful.is_empty() {
             Ok(())
         } else {
-            Err(NotLost::MaybeHeldBy(doubtful))
+            Err(HistoryLossRejection::MaybeHeldBy(doubtful))
         }
     }
 }
