@@ -26,7 +26,7 @@ pub use {inventory, prometheus_client};
 
 /// The declaration of a metric.
 #[derive(Debug)]
-pub struct Declared {
+pub struct MetricDeclaration {
     /// The package that declares it.
     pub package: &'static str,
     /// Its name in the registry, which has no `_total`.
@@ -37,9 +37,9 @@ pub struct Declared {
     pub kind: MetricType,
 }
 
-inventory::collect!(Declared);
+inventory::collect!(MetricDeclaration);
 
-impl Declared {
+impl MetricDeclaration {
     /// The name that a scrape shows.
     pub fn served_name(&self) -> String {
         match self.kind {
@@ -55,8 +55,8 @@ impl Declared {
 }
 
 /// The metrics of all packages in this binary. A registry cannot list them: it omits a metric with labels until that has a value.
-pub fn declared() -> impl Iterator<Item = &'static Declared> {
-    inventory::iter::<Declared>()
+pub fn declared() -> impl Iterator<Item = &'static MetricDeclaration> {
+    inventory::iter::<MetricDeclaration>()
 }
 
 /// Declares a struct of metrics, whose clones share their values. The doc comment of a field is its help text. A metric whose type has no
@@ -89,7 +89,7 @@ macro_rules! declare {
         }
 
         $($crate::inventory::submit! {
-            $crate::Declared {
+            $crate::MetricDeclaration {
                 package: env!("CARGO_PKG_NAME"),
                 name: $name,
                 comment: concat!($($help),+),
