@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
-use raftlog_net::listener::{self, Connections};
+use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::Signals;
 use raftlog_telemetry::http::{self, Probe, ProbeResult};
 use raftlog_telemetry::logging::Logging;
@@ -138,7 +138,7 @@ fn serve_http(
 ) -> anyhow::Result<impl Future<Output = ()> + use<>> {
     logging.lines().register(&mut registry);
     process::register(&mut registry);
-    let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
+    let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     connections.register(&mut registry);
     let bound = http::bind("--http-listen", flags.http_listen)?;
     let probe = OperatorProbe { registry, leadership };

@@ -17,7 +17,7 @@ impl UnaryClient {
     /// Connects to the service Operations at `address`.
     pub async fn connect(address: SocketAddr) -> Result<Self, Error> {
         let endpoint = Channel::from_shared(format!("http://{address}")).expect("an address makes a URI");
-        let channel = raftlog_net::names::open(endpoint.tcp_nodelay(true)).await?;
+        let channel = raftlog_net::dns::open(endpoint.tcp_nodelay(true)).await?;
         Ok(Self(OperationsClient::new(channel)))
     }
 }

@@ -3,7 +3,7 @@
 use std::{future::Future, time::Duration};
 
 use raftlog_client::Endpoint;
-use raftlog_net::names::{Names, name_in};
+use raftlog_net::dns::{DnsCache, name_in};
 use tokio::{
     net::{TcpStream, lookup_host},
     task::JoinSet,
@@ -45,7 +45,7 @@ pub(crate) async fn wait_for_names(endpoints: &[Endpoint], limit: Duration) {
         let Some(host) = name_in(endpoint.as_str()).map(str::to_owned) else {
             return;
         };
-        lookups.spawn(async move { Names::of_process().resolve(&host, limit).await.is_ok() });
+        lookups.spawn(async move { DnsCache::of_process().resolve(&host, limit).await.is_ok() });
     }
     while let Some(Ok(false)) = lookups.join_next().await {}
 }

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use raftlog_net::listener::Connections;
+use raftlog_net::listener::ConnectionLimiter;
 use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
@@ -52,7 +52,7 @@ pub async fn serve(
     events: impl UiEventSource,
     names: Vec<String>,
 ) {
-    let listener = Connections::new(CONNECTIONS_MAX).bound("console", listener);
+    let listener = ConnectionLimiter::new(CONNECTIONS_MAX).bound("console", listener);
     http::serve_router(listener, router(source, events, names.into())).await;
 }
 

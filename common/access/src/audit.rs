@@ -7,7 +7,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use raftlog_net::listener::Caller;
+use raftlog_net::listener::CallerConnection;
 use raftlog_process::clock;
 use raftlog_time::bucket::Bucket;
 use tonic::Status;
@@ -98,7 +98,7 @@ impl AuditLog {
             | "TransferLeadership"),
         ) = method
         {
-            let from = Caller::of(request.extensions()).and_then(Caller::address);
+            let from = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
             Self::admitted(method, from, &CallerIdentity::Anonymous);
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::request::Parts;
 use http::{HeaderMap, Method, Uri, header};
-use raftlog_net::listener::{Caller, Channel};
+use raftlog_net::listener::{CallerConnection, ConnectionSecurity};
 use raftlog_time::UnixMicros;
 use raftlog_tls::{Modes, Presented};
 
@@ -20,7 +20,7 @@ use crate::token::VerifiedToken;
 /// The properties of a call that its authorization depends on.
 pub(crate) struct CallAuthContext {
     pub(crate) path: String,
-    caller: Option<Caller>,
+    caller: Option<CallerConnection>,
     /// The call claims to be forwarded by another node.
     pub(crate) is_forwarded: bool,
     /// The client's identity, as the forwarding node reports it.
@@ -38,7 +38,7 @@ pub(crate) struct CallAuthContext {
 }
 
 impl CallAuthContext {
-    pub(crate) fn new(path: &str, headers: &HeaderMap, caller: Option<Caller>) -> Self {
+    pub(crate) fn new(path: &str, headers: &HeaderMap, caller: Option<CallerConnection>) -> Self {
         Self {
             path: path.to_owned(),
             caller,
@@ -53,7 +53,7 @@ impl CallAuthContext {
     }
 
     /// A call through the HTTP API. Members never forward that way, so the forwarding headers are ignored.
-    pub(crate) fn direct(path: &str, request: &Parts, caller: Option<Caller>) -> Self {
+    pub(crate) fn direct(path: &str, request: &Parts, caller: Option<CallerConnection>) -> Self {
         Self {
             is_forwarded: false,
             forwarded: None,
@@ -88,17 +88,20 @@ impl CallAuthContext {
 
     /// When the first of the client's certificate and token expires. For a forwarded call, the forwarding node watches that.
     pub(crate) fn expiry(&self) -> Option<UnixMicros> {
-        let of_certificate = self.caller.as_ref().and_then(Caller::certificate_expiry);
+        let of_certificate = self
+            .caller
+            .as_ref()
+            .and_then(CallerConnection::certificate_expiry);
         let of_token = self.by_token.as_ref().map(|token| token.expiry);
         of_certificate.into_iter().chain(of_token).min()
     }
 
-    fn channel(&self) -> Option<Channel> {
-        self.caller.as_ref().map(Caller::channel)
+    fn channel(&self) -> Option<ConnectionSecurity> {
+        self.caller.as_ref().map(CallerConnection::channel)
     }
 
     pub(crate) fn is_plaintext(&self) -> bool {
-        self.channel() == Some(Channel::Plaintext)
+        self.channel() == Some(ConnectionSecurity::Plaintext)
     }
 
     /// Whether the call has a token that does not count, because this server accepts none.
@@ -113,13 +116,13 @@ impl CallAuthContext {
             .channel()
             .filter(|_| self.is_forwarded && self.forwarded.is_some())?;
         match channel {
-            Channel::Tls(presented) => match &*presented {
+            ConnectionSecurity::Tls(presented) => match &*presented {
                 Presented::Rejected(why) => Some(format!(
                     "the leader does not accept the node that forwards the request: {why}"
                 )),
                 _ => None,
             },
-            Channel::Plaintext => None,
+            ConnectionSecurity::Plaintext => None,
         }
     }
 
@@ -129,9 +132,13 @@ impl CallAuthContext {
         match self.channel() {
             // The permissions of a unix socket protect it.
             None => Ok(CallerIdentity::Member),
-            Some(Channel::Plaintext) if modes.peers.accepts_plaintext() => Ok(CallerIdentity::Member),
-            Some(Channel::Plaintext) => Err(AuthenticationError::MemberWithoutTls { method: method() }),
-            Some(Channel::Tls(presented)) => match &*presented {
+            Some(ConnectionSecurity::Plaintext) if modes.peers.accepts_plaintext() => {
+                Ok(CallerIdentity::Member)
+            }
+            Some(ConnectionSecurity::Plaintext) => {
+                Err(AuthenticationError::MemberWithoutTls { method: method() })
+            }
+            Some(ConnectionSecurity::Tls(presented)) => match &*presented {
                 Presented::Member => Ok(CallerIdentity::Member),
                 Presented::Rejected(why) => Err(AuthenticationError::MemberRejected {
                     method: method(),
@@ -147,20 +154,21 @@ impl CallAuthContext {
         let Some(channel) = self.channel() else {
             return Ok(CallerIdentity::Member);
         };
-        let is_member = matches!(&channel, Channel::Tls(presented) if **presented == Presented::Member);
+        let is_member =
+            matches!(&channel, ConnectionSecurity::Tls(presented) if **presented == Presented::Member);
         if self.forwarded.is_some() && !is_member {
             return Err(AuthenticationError::Impersonation);
         }
         let presented = match channel {
             // Members of the first released version forward requests without TLS.
-            Channel::Plaintext
+            ConnectionSecurity::Plaintext
                 if modes.clients.accepts_plaintext()
                     || self.is_forwarded && modes.peers.accepts_plaintext() =>
             {
                 return Ok(CallerIdentity::Anonymous);
             }
-            Channel::Plaintext => return Err(AuthenticationError::ClientWithoutTls),
-            Channel::Tls(presented) => presented,
+            ConnectionSecurity::Plaintext => return Err(AuthenticationError::ClientWithoutTls),
+            ConnectionSecurity::Tls(presented) => presented,
         };
         match (&*presented, &self.by_token) {
             (Presented::Member, _) => Ok(match &self.forwarded {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use raftlog_net::budget::Client;
+use raftlog_net::budget::ClientFairnessKey;
 use raftlog_tls::Names;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -90,10 +90,10 @@ impl CallerIdentity {
     }
 
     /// The key by which memory budgets queue this client fairly. Anonymous clients differ only by their hosts.
-    pub fn fairness_key(&self, from: Option<SocketAddr>) -> Client {
+    pub fn fairness_key(&self, from: Option<SocketAddr>) -> ClientFairnessKey {
         match self {
-            Self::Anonymous => Client::named(from.map(|from| from.ip())),
-            named => Client::named(named),
+            Self::Anonymous => ClientFairnessKey::named(from.map(|from| from.ip())),
+            named => ClientFairnessKey::named(named),
         }
     }
 

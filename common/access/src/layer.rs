@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Frame, SizeHint};
-use raftlog_net::listener::Caller;
+use raftlog_net::listener::CallerConnection;
 use raftlog_process::clock;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
@@ -76,7 +76,7 @@ where
         Box::pin(async move {
             let changed = guard.watch();
             let changed_before_response = guard.watch();
-            let caller = request.extensions().get::<Caller>().cloned();
+            let caller = request.extensions().get::<CallerConnection>().cloned();
             let mut call = CallAuthContext::new(request.uri().path(), request.headers(), caller);
             let identity = match guard.authorize(&mut call, request.headers()).await {
                 Ok(identity) => identity,

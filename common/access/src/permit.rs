@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 
 use http::request::Parts;
-use raftlog_net::budget::Client;
-use raftlog_net::listener::Caller;
+use raftlog_net::budget::ClientFairnessKey;
+use raftlog_net::listener::CallerConnection;
 use tonic::Status;
 
 use crate::call::CallAuthContext;
@@ -33,7 +33,7 @@ impl AccessGuard {
         if !self.is_active() {
             return Ok(AccessPermit(None));
         }
-        let caller = Caller::of(&request.extensions);
+        let caller = CallerConnection::of(&request.extensions);
         assert!(
             caller.is_some(),
             "a call without a connection would count as that of a member"
@@ -58,8 +58,8 @@ impl AccessPermit {
     }
 
     /// The key by which memory budgets queue this request's client fairly.
-    pub fn fairness_key(&self, request: &Parts) -> Client {
-        let from = Caller::of(&request.extensions).and_then(Caller::address);
+    pub fn fairness_key(&self, request: &Parts) -> ClientFairnessKey {
+        let from = CallerConnection::of(&request.extensions).and_then(CallerConnection::address);
         self.identity()
             .unwrap_or(&CallerIdentity::Anonymous)
             .fairness_key(from)

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use raftlog_net::budget::Client;
+use raftlog_net::budget::ClientFairnessKey;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
@@ -30,14 +30,14 @@ pub struct ReadAuthorizer(Option<Arc<ReadAuthorizerInner>>);
 
 #[derive(Debug)]
 struct ReadAuthorizerInner {
-    client: Client,
+    client: ClientFairnessKey,
     limits: Option<Arc<PrefixAccessLimits>>,
     /// The subjects and prefixes of the call, which is checked again when the rules change.
     filter: OnceLock<Vec<String>>,
 }
 
 impl ReadAuthorizer {
-    pub(crate) fn new(client: Client, limits: Option<Arc<PrefixAccessLimits>>) -> Self {
+    pub(crate) fn new(client: ClientFairnessKey, limits: Option<Arc<PrefixAccessLimits>>) -> Self {
         Self(Some(Arc::new(ReadAuthorizerInner {
             client,
             limits,
@@ -51,7 +51,7 @@ impl ReadAuthorizer {
     }
 
     /// The key by which memory budgets queue this client fairly. `from` is the address of its connection.
-    pub fn fairness_key(&self, from: Option<SocketAddr>) -> Client {
+    pub fn fairness_key(&self, from: Option<SocketAddr>) -> ClientFairnessKey {
         let reading = self.0.as_ref();
         reading.map_or_else(
             || CallerIdentity::Anonymous.fairness_key(from),

@@ -10,7 +10,8 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::listener::CONNECTIONS_MAX;
 
 /// Maximum number of connections that wait until they are accepted; Linux lowers it to `net.core.somaxconn`. Beyond it, the kernel drops
-/// the attempt, and the client repeats it only after a second, when many have given up. So all connections of a port may arrive at once.
+/// the attempt, and the client retries only after a second, when many clients have timed out. So the backlog lets all connections of a port
+/// arrive at once.
 const BACKLOG: u16 = 8_192;
 const _: () = assert!(BACKLOG as usize >= CONNECTIONS_MAX);
 

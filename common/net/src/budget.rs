@@ -1,7 +1,7 @@
-//! A number of bytes that all clients share. A slow client may keep its share for as long as nobody waits for bytes.
+//! A memory budget that all clients share. A slow client may keep its share for as long as nobody waits for bytes.
 //!
-//! Clients take turns: only one share of a [`Client`] is in the queue for bytes. So the wait of a client does not grow with the number of
-//! responses that another client leaves unread.
+//! Clients take turns: only one share per [`ClientFairnessKey`] is in the queue for bytes. So the wait of a client does not grow with the
+//! number of responses that another client leaves unread.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
@@ -12,11 +12,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Stands for a client, whichever connection it uses.
+/// Identifies a client for fair queuing, whichever connection it uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Client(pub u64);
+pub struct ClientFairnessKey(pub u64);
 
-impl Client {
+impl ClientFairnessKey {
     /// The client with this identity or address.
     pub fn named(name: impl Hash) -> Self {
         Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
@@ -25,44 +25,44 @@ impl Client {
 
 /// The tasks of one client that wait for bytes.
 #[derive(Debug, Default)]
-struct Line {
+struct ClientWaitQueue {
     tasks: usize,
     /// Of the shares of a client, only the one that holds this lock is in the queue of the budget.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Bytes that [`Share`]s take in the order of their requests.
+/// Bytes that [`MemoryBudgetShare`]s take in the order of their requests.
 #[derive(Debug)]
-pub struct Budget {
+pub struct MemoryBudget {
     max: usize,
     free: Semaphore,
     /// The number of tasks that wait for bytes.
     waiting: watch::Sender<usize>,
-    /// Has a client only while it has such a task.
-    lines: Mutex<HashMap<Client, Line>>,
+    /// Has an entry for a client only while one of its tasks waits.
+    client_queues: Mutex<HashMap<ClientFairnessKey, ClientWaitQueue>>,
     used: Gauge,
     evictions: Counter,
 }
 
-/// Bytes of a budget, until this is dropped.
+/// Bytes that are reserved from a budget until this is dropped.
 #[derive(Debug)]
-pub struct Share {
-    budget: Arc<Budget>,
+pub struct MemoryBudgetShare {
+    budget: Arc<MemoryBudget>,
     bytes: usize,
     /// Without a client, a share joins the queue at once.
-    client: Option<Client>,
+    client: Option<ClientFairnessKey>,
 }
 
-/// The place of a task in the line of its client.
-struct Place<'a> {
-    budget: &'a Budget,
-    client: Client,
+/// The entry of a task in the wait queue of its client.
+struct WaitQueueEntry<'a> {
+    budget: &'a MemoryBudget,
+    client: ClientFairnessKey,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitQueueEntry<'_> {
     fn drop(&mut self) {
-        let mut lines = self.budget.lines();
+        let mut lines = self.budget.client_queues();
         let line = lines.get_mut(&self.client).expect("a place is in a line");
         line.tasks -= 1;
         if line.tasks == 0 {
@@ -72,22 +72,22 @@ impl Drop for Place<'_> {
 }
 
 /// Counts a task that waits for bytes.
-struct Waiting<'a>(&'a watch::Sender<usize>);
+struct BudgetWaiterGuard<'a>(&'a watch::Sender<usize>);
 
-impl Drop for Waiting<'_> {
+impl Drop for BudgetWaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
 }
 
-impl Budget {
+impl MemoryBudget {
     /// A budget of `max` bytes, which must be less than 4 GiB. Several budgets may add to the same metrics.
     pub fn new(max: usize, used: &Gauge, evictions: &Counter) -> Arc<Self> {
         Arc::new(Self {
             max,
             free: Semaphore::new(max),
             waiting: watch::Sender::new(0),
-            lines: Mutex::default(),
+            client_queues: Mutex::default(),
             used: used.clone(),
             evictions: evictions.clone(),
         })
@@ -99,8 +99,8 @@ impl Budget {
     }
 
     /// A share without bytes.
-    pub fn share(self: &Arc<Self>) -> Share {
-        Share {
+    pub fn share(self: &Arc<Self>) -> MemoryBudgetShare {
+        MemoryBudgetShare {
             budget: Arc::clone(self),
             bytes: 0,
             client: None,
@@ -108,21 +108,21 @@ impl Budget {
     }
 
     /// A share without bytes, which waits behind the other shares of its client.
-    pub fn share_for(self: &Arc<Self>, client: Client) -> Share {
+    pub fn share_for(self: &Arc<Self>, client: ClientFairnessKey) -> MemoryBudgetShare {
         let mut share = self.share();
         share.client = Some(client);
         share
     }
 
-    fn lines(&self) -> MutexGuard<'_, HashMap<Client, Line>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fn client_queues(&self) -> MutexGuard<'_, HashMap<ClientFairnessKey, ClientWaitQueue>> {
+        self.client_queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn line_up(&self, client: Client) -> Place<'_> {
-        let mut lines = self.lines();
+    fn enqueue(&self, client: ClientFairnessKey) -> WaitQueueEntry<'_> {
+        let mut lines = self.client_queues();
         let line = lines.entry(client).or_default();
         line.tasks += 1;
-        Place {
+        WaitQueueEntry {
             budget: self,
             client,
             turn: Arc::clone(&line.turn),
@@ -142,7 +142,7 @@ fn gauged(bytes: usize) -> i64 {
     i64::try_from(bytes).expect("a budget is below 4 GiB")
 }
 
-impl Share {
+impl MemoryBudgetShare {
     /// The number of bytes that it has.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -163,8 +163,8 @@ impl Share {
         if !self.try_grow(bytes) {
             let budget = &*self.budget;
             budget.waiting.send_modify(|count| *count += 1);
-            let _waiting = Waiting(&budget.waiting);
-            let place = self.client.map(|client| budget.line_up(client));
+            let _waiting = BudgetWaiterGuard(&budget.waiting);
+            let place = self.client.map(|client| budget.enqueue(client));
             let _turn = match &place {
                 Some(place) => Some(place.turn.lock().await),
                 None => None,
@@ -186,8 +186,8 @@ impl Share {
         self.budget.free.add_permits(freed);
     }
 
-    /// Returns once the holder has to give up: `patient_until` has passed, and another task waits for bytes. This frees nothing, so the
-    /// holder has to drop the share. For a share without bytes, it never returns.
+    /// Returns once the holder is evicted: `patient_until` has passed, and another task waits for bytes. This frees nothing, so the holder
+    /// has to drop the share. For a share without bytes, it never returns.
     pub async fn evicted(&self, patient_until: Instant) {
         if self.bytes == 0 {
             return std::future::pending().await;
@@ -199,7 +199,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for MemoryBudgetShare {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -216,7 +216,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn share_is_evicted_only_when_it_is_old_and_wanted() {
         let second = Duration::from_secs(1);
-        let budget = Budget::new(10, &Gauge::default(), &Counter::default());
+        let budget = MemoryBudget::new(10, &Gauge::default(), &Counter::default());
         let mut slow = budget.share();
         let mut other = budget.share();
         slow.grow(8).await;
@@ -239,10 +239,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wait_does_not_grow_with_the_unread_responses_of_another_client() {
         let patience = Duration::from_secs(2);
-        let budget = Budget::new(4, &Gauge::default(), &Counter::default());
+        let budget = MemoryBudget::new(4, &Gauge::default(), &Counter::default());
         let mut unread = tokio::task::JoinSet::new();
         for _ in 0..100 {
-            let mut share = budget.share_for(Client(1));
+            let mut share = budget.share_for(ClientFairnessKey(1));
             unread.spawn(async move {
                 share.grow(1).await;
                 share.evicted(Instant::now() + patience).await;
@@ -255,9 +255,9 @@ mod tests {
             .await
             .unwrap();
         let began = Instant::now();
-        budget.share_for(Client(2)).grow(1).await;
+        budget.share_for(ClientFairnessKey(2)).grow(1).await;
         assert_eq!(began.elapsed(), patience);
         unread.shutdown().await;
-        assert!(budget.lines().is_empty());
+        assert!(budget.client_queues().is_empty());
     }
 }

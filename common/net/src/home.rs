@@ -4,14 +4,14 @@ use std::fmt;
 
 /// The namespace and the name of a `RaftCluster`. Its text is `shop/demo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Home {
+pub struct HomeClusterName {
     /// The namespace.
     pub namespace: String,
     /// The name.
     pub name: String,
 }
 
-impl Home {
+impl HomeClusterName {
     /// The key in the termination message of a node whose data are a copy. Its value is the home of the original.
     pub const COPY_OF: &str = "copyOf";
 
@@ -37,7 +37,7 @@ impl Home {
     }
 }
 
-impl fmt::Display for Home {
+impl fmt::Display for HomeClusterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }

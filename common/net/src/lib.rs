@@ -2,7 +2,7 @@
 
 pub mod address;
 pub mod budget;
+pub mod dns;
 pub mod home;
 pub mod listener;
-pub mod names;
 pub mod streams;

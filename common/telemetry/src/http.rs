@@ -182,7 +182,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use raftlog_net::listener::Connections;
+    use raftlog_net::listener::ConnectionLimiter;
 
     struct Fixed {
         registry: Registry,
@@ -220,7 +220,7 @@ mod tests {
         registry.register("turns", "Turns", Counter::<u64>::default());
         let listener = bind("--http-listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        let listener = Connections::new(8).bound("http", listener);
+        let listener = ConnectionLimiter::new(8).bound("http", listener);
         tokio::spawn(serve(listener, Arc::new(Fixed { registry })));
         for (path, code, body) in [
             ("/livez", 200, "ok\n"),
@@ -276,7 +276,7 @@ mod tests {
             .route("/slow", get(slow))
             .route("/long", get(async || ".".repeat(LONG)));
         tokio::spawn(serve_router(
-            Connections::new(slots).bound("http", listener),
+            ConnectionLimiter::new(slots).bound("http", listener),
             router,
         ));
         (address, sender)

@@ -9,7 +9,7 @@ use std::io::Write as _;
 
 use anyhow::{anyhow, bail};
 use raftlog_core::Status;
-use raftlog_net::home::Home;
+use raftlog_net::home::HomeClusterName;
 use raftlog_raft::membership::Member;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk as _, DiskErrorKind, FileDisk, FileName, Op, Outcome};
@@ -33,7 +33,7 @@ pub(crate) async fn refuse(
     dialer: &Dialer,
 ) -> anyhow::Result<()> {
     let listed = opened.configuration.member(opened.member_id);
-    if let Some(advertised) = Home::of_address(&config.client_address) {
+    if let Some(advertised) = HomeClusterName::of_address(&config.client_address) {
         let hosts = fs::read_to_string(HOSTS).unwrap_or_default();
         let actual = actual_home(&advertised, &hosts);
         if let Some(listed) = listed {
@@ -55,7 +55,7 @@ pub(crate) async fn refuse(
 
 /// The home of this pod, according to the file `hosts`. A copied pod still advertises the address of its original, but its kubelet writes
 /// the real name into that file.
-fn actual_home(advertised: &Home, hosts: &str) -> Home {
+fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
     let own_entries = hosts.strip_prefix(BY_KUBELET).unwrap_or_default();
     // Aliases from the spec of the pod follow after a comment.
     let own_entries = own_entries.split('#').next().unwrap_or_default();
@@ -63,18 +63,19 @@ fn actual_home(advertised: &Home, hosts: &str) -> Home {
         let [_, service, namespace, "svc", ..] = name.split('.').collect::<Vec<_>>()[..] else {
             return None;
         };
-        Some(Home::new(namespace, service.strip_suffix("-peers")?))
+        Some(HomeClusterName::new(namespace, service.strip_suffix("-peers")?))
     });
     home.unwrap_or_else(|| advertised.clone())
 }
 
 fn refuse_outside_home(
-    here: &Home,
+    here: &HomeClusterName,
     listed: &Member,
     opened: &Status,
     disk: &mut FileDisk,
 ) -> anyhow::Result<()> {
-    let Some(original) = Home::of_address(&listed.client_address).filter(|home| home != here) else {
+    let Some(original) = HomeClusterName::of_address(&listed.client_address).filter(|home| home != here)
+    else {
         return Ok(());
     };
     // A recovered member is at home where it first starts. It may crash before the configuration says so.
@@ -93,7 +94,8 @@ fn refuse_outside_home(
         "the data of this pod are a copy of RaftCluster {original}, and would disturb it: to make {here} a cluster of its own, follow \
          docs/operating/copies.md"
     );
-    let report = serde_json::json!({Home::COPY_OF: original.to_string(), "error": error.to_string()});
+    let report =
+        serde_json::json!({HomeClusterName::COPY_OF: original.to_string(), "error": error.to_string()});
     // The file exists only in a pod.
     let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
     let _ = file.and_then(|mut file| write!(file, "{report}"));
@@ -178,7 +180,7 @@ mod tests {
             (entry.to_owned(), "shop/demo"),
             (String::new(), "shop/demo"),
         ] {
-            let actual = actual_home(&Home::new("shop", "demo"), &hosts);
+            let actual = actual_home(&HomeClusterName::new("shop", "demo"), &hosts);
             assert_eq!(actual.to_string(), expected, "{hosts}");
         }
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_access::{CallerIdentity, ReadVisibility};
 use raftlog_http_api::{Backend, Client, Replicator};
-use raftlog_net::budget::Share;
-use raftlog_net::streams::{self, Slot};
+use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::streams::{self, StreamSlot};
 use raftlog_proto::v1::{consumer_answer, consumer_call};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
@@ -66,7 +66,7 @@ impl Backend for HttpBackend {
         client: Client<'_>,
         request: consumer_call::Request,
         timeout: Duration,
-    ) -> Result<(consumer_answer::Response, Share), Status> {
+    ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status> {
         let origin = self.origin(client, timeout)?;
         let span = span(client);
         let context = span.as_ref().map(|span| span.context().clone());
@@ -113,16 +113,16 @@ impl Backend for HttpBackend {
 impl Replicator for Relay {
     fn slot(
         &self,
-        kind: streams::Kind,
+        kind: streams::StreamSlotKind,
         address: Option<SocketAddr>,
-        client: raftlog_net::budget::Client,
-    ) -> Result<Arc<Slot>, Status> {
+        client: raftlog_net::budget::ClientFairnessKey,
+    ) -> Result<Arc<StreamSlot>, Status> {
         Relay::slot(self, kind, address, client)
     }
 
     async fn read(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
@@ -131,7 +131,7 @@ impl Replicator for Relay {
 
     async fn watch(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
@@ -140,7 +140,7 @@ impl Replicator for Relay {
 
     async fn list_subjects(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, AccessGuard};
 use raftlog_http_api::Api;
 use raftlog_net::listener;
-use raftlog_net::listener::{BoundedListener, Connections};
+use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
 use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_process::signals::Signals;
@@ -90,7 +90,7 @@ struct Listeners {
     clients: BoundedListener,
     peers: Option<BoundedListener>,
     http: BoundedListener,
-    connections: Connections,
+    connections: ConnectionLimiter,
 }
 
 /// Runs until a signal arrives; the error is one line for the user.
@@ -164,7 +164,7 @@ fn open_guard(config: &Config) -> anyhow::Result<(Security, AccessGuard)> {
 }
 
 fn bind(config: &Config, security: &Security, clients: TcpListener) -> anyhow::Result<Listeners> {
-    let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
+    let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     let clients = connections.bound_with_reserve("clients", clients);
     let audience = if config.peer_listen.is_some() {
         Audience::Clients

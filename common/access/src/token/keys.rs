@@ -230,7 +230,7 @@ mod tests {
     use hyper::server::conn::http2;
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
-    use raftlog_net::listener::Connections;
+    use raftlog_net::listener::ConnectionLimiter;
     use raftlog_tls::ca::{Ca, Purpose};
     use raftlog_tls::{Audience, Files, Mode, Modes, Security};
     use serde_json::json;
@@ -272,7 +272,7 @@ mod tests {
             port: listener.local_addr().unwrap().port(),
             credentials: directory.path().to_owned(),
         };
-        let listener = Connections::new(16).bound("api", listener);
+        let listener = ConnectionLimiter::new(16).bound("api", listener);
         let mut listener = listener.secured(security, Audience::Clients);
         let responses = Arc::new(Mutex::new(published));
         let shared = Arc::clone(&responses);

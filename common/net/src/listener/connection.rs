@@ -22,17 +22,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use tonic::{Extensions, Request, Status};
 
-use super::Port;
-use super::frames::{Frames, GREETING, PREFACE};
-use super::idle::{Activity, IDLE_MIN, Idle, RequestTimer, Server};
-use super::secured::{Channel, PortSecurity, Replaced, Secured};
-use super::slots::Id;
-use super::transport::{HANDSHAKE, Transport};
+use super::ListenerState;
+use super::frames::{GREETING, Http2FrameTracker, PREFACE};
+use super::idle::{Http1ServerActivity, Http1ServerObserver, IDLE_MIN, IdleConnectionState, RequestTimer};
+use super::secured::{ConnectionSecurity, ConnectionTlsState, PortSecurity, TlsChangeFuture};
+use super::slots::InboundConnectionId;
+use super::transport::{HANDSHAKE, InboundTransport};
 
 /// A connection is closed if its client has not sent the first [`GREETING`] bytes within this time: in every protocol here, the client
 /// speaks first. On a port that serves HTTP/1, a connection that owes no TLS handshake is idle instead, and only offers its slot after
 /// this time. The headers of each request have the same time, once they have begun.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// TCP probes an idle connection after this time, and then at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
@@ -40,33 +40,33 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) const TRIAL_MAX: Duration = Duration::from_secs(3);
 
 /// An accepted connection, which has a slot at its port until it is dropped.
-pub struct Connection {
-    transport: Transport,
-    /// Ends when the connection has to be judged again. A port without TLS has none.
-    replaced: Option<Replaced>,
+pub struct InboundConnection {
+    transport: InboundTransport,
+    /// Resolves when the connection has to be verified again. A port without TLS has none.
+    replaced: Option<TlsChangeFuture>,
     /// The timeout for the greeting or for headers, while they are unfinished.
-    silence: Option<Pin<Box<Sleep>>>,
-    /// Instead of `silence`, while no request has begun.
-    idle: Option<Idle>,
+    header_timer: Option<Pin<Box<Sleep>>>,
+    /// Replaces `header_timer` while no request has begun.
+    idle: Option<IdleConnectionState>,
     /// The port serves HTTP/1, so the connection is idle after its TLS handshake.
     serves_http1: bool,
     /// The server of HTTP/1 that has the connection. Without one, `frames` knows whether headers are unfinished.
-    server: Option<Server>,
-    frames: Frames,
+    server: Option<Http1ServerObserver>,
+    frames: Http2FrameTracker,
     /// The last write had to wait for the client.
     is_writing: bool,
     /// Bytes that [`Self::is_http1`] has looked at, and that are read next.
     peeked: Vec<u8>,
     /// Whether a failure of the TLS handshake was reported.
     is_reported: bool,
-    admission: Admission,
-    caller: Caller,
+    admission: ConnectionAdmission,
+    caller: CallerConnection,
 }
 
 /// Whether a connection may stay.
 #[derive(Debug)]
-enum Admission {
-    Stays,
+enum ConnectionAdmission {
+    Admitted,
     /// The connection is in the reserve until it is known whose connection it is.
     OnTrial {
         /// Ends when the port has decided about the connection.
@@ -79,29 +79,29 @@ enum Admission {
 
 /// The connection on which a call arrived. Servers find it in the call's extensions.
 #[derive(Debug, Clone)]
-pub struct Caller {
+pub struct CallerConnection {
     address: Option<SocketAddr>,
-    slot: Arc<Slot>,
+    slot: Arc<ConnectionSlot>,
 }
 
 #[derive(Debug)]
-struct Slot {
-    port: Arc<Port>,
-    id: Id,
-    /// Set once [`Caller::admit`] has succeeded, which spares later calls the lock.
+struct ConnectionSlot {
+    port: Arc<ListenerState>,
+    id: InboundConnectionId,
+    /// Set once [`CallerConnection::admit`] has succeeded, which spares later calls the lock.
     is_admitted: AtomicBool,
-    /// Set once [`Caller::identify`] has been called, which spares later calls the lock.
-    is_identified: AtomicBool,
+    /// Set once [`CallerConnection::mark_internal`] has been called, which spares later calls the lock.
+    is_internal: AtomicBool,
     /// On a port that may use TLS.
-    secured: Option<Secured>,
+    secured: Option<ConnectionTlsState>,
 }
 
-impl Connection {
+impl InboundConnection {
     /// `decision` is given for a connection on trial, and `security` on a port that may use TLS.
     pub(super) fn new(
         stream: TcpStream,
-        port: Arc<Port>,
-        id: Id,
+        port: Arc<ListenerState>,
+        id: InboundConnectionId,
         decision: Option<oneshot::Receiver<Infallible>>,
         security: Option<PortSecurity>,
         serves_http1: bool,
@@ -109,33 +109,35 @@ impl Connection {
         // Small messages are sent without delay. The connection also works if this fails.
         let _ = stream.set_nodelay(true);
         let address = stream.peer_addr().ok();
-        let secured = security.map(Secured::new);
-        let config = secured.as_ref().and_then(Secured::server);
-        let replaced = secured.as_ref().map(Secured::replaced);
+        let secured = security.map(ConnectionTlsState::new);
+        let config = secured.as_ref().and_then(ConnectionTlsState::server);
+        let replaced = secured.as_ref().map(ConnectionTlsState::replaced);
         let is_idle = serves_http1 && config.is_none();
-        let slot = Slot {
+        let slot = ConnectionSlot {
             port,
             id,
             is_admitted: decision.is_none().into(),
-            is_identified: false.into(),
+            is_internal: false.into(),
             secured,
         };
         Self {
-            transport: Transport::new(stream, config),
+            transport: InboundTransport::new(stream, config),
             replaced,
-            silence: (!is_idle).then(|| Box::pin(sleep(SILENCE_MAX))),
-            idle: is_idle.then(|| Idle::new(SILENCE_MAX)),
+            header_timer: (!is_idle).then(|| Box::pin(sleep(HEADER_TIMEOUT))),
+            idle: is_idle.then(|| IdleConnectionState::new(HEADER_TIMEOUT)),
             serves_http1,
             server: None,
-            frames: Frames::default(),
+            frames: Http2FrameTracker::default(),
             is_writing: false,
             peeked: Vec::new(),
             is_reported: false,
-            admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
-                decision,
-                until: Box::pin(sleep(TRIAL_MAX)),
+            admission: decision.map_or(ConnectionAdmission::Admitted, |decision| {
+                ConnectionAdmission::OnTrial {
+                    decision,
+                    until: Box::pin(sleep(TRIAL_MAX)),
+                }
             }),
-            caller: Caller {
+            caller: CallerConnection {
                 // A port for both versions of IP shows the addresses of version 4 as ::ffff:10.0.0.1.
                 address: address.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())),
                 slot: Arc::new(slot),
@@ -160,9 +162,10 @@ impl Connection {
     /// headers of each request.
     pub fn request_timer(&mut self) -> RequestTimer {
         if self.idle.is_none() {
-            self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+            self.header_timer
+                .get_or_insert_with(|| Box::pin(sleep(HEADER_TIMEOUT)));
         }
-        self.server.insert(Server::new()).timer.clone()
+        self.server.insert(Http1ServerObserver::new()).timer.clone()
     }
 
     /// Lets TCP notice a client that has vanished, for protocols without pings. The connection also works if this fails.
@@ -199,10 +202,10 @@ impl Connection {
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.is_revoked(context) {
             self.replaced = None;
-            self.admission = Admission::Closed;
+            self.admission = ConnectionAdmission::Closed;
         }
-        if let Admission::OnTrial { decision, until } = &mut self.admission {
-            let Slot { port, id, .. } = &*self.caller.slot;
+        if let ConnectionAdmission::OnTrial { decision, until } = &mut self.admission {
+            let ConnectionSlot { port, id, .. } = &*self.caller.slot;
             let stays = if Pin::new(decision).poll(context).is_ready() {
                 port.holds(*id)
             } else if until.as_mut().poll(context).is_ready() {
@@ -211,40 +214,40 @@ impl Connection {
                 return Ok(());
             };
             self.admission = if stays {
-                Admission::Stays
+                ConnectionAdmission::Admitted
             } else {
-                Admission::Closed
+                ConnectionAdmission::Closed
             };
         }
         match self.admission {
-            Admission::Closed => Err(io::ErrorKind::ConnectionAborted.into()),
+            ConnectionAdmission::Closed => Err(io::ErrorKind::ConnectionAborted.into()),
             _ => Ok(()),
         }
     }
 
-    /// Starts the time for the rest of what an idle client has begun to send. Fails if another connection has taken the slot meanwhile.
+    /// Starts the timeout for the rest of what an idle client has begun to send. Fails if another connection has taken the slot meanwhile.
     fn end_idle(&mut self) -> io::Result<()> {
         let Some(idle) = self.idle.take() else {
             return Ok(());
         };
         if !idle.end(&self.caller.slot.port, self.caller.slot.id) {
-            self.admission = Admission::Closed;
+            self.admission = ConnectionAdmission::Closed;
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
-        self.silence = Some(Box::pin(sleep(SILENCE_MAX)));
+        self.header_timer = Some(Box::pin(sleep(HEADER_TIMEOUT)));
         Ok(())
     }
 
     /// Fails if the greeting or headers have not arrived in time, or the connection may not be idle any longer.
-    fn poll_silence<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+    fn poll_timeouts<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
         if let Some(idle) = &mut self.idle {
-            let Slot { port, id, .. } = &*self.caller.slot;
+            let ConnectionSlot { port, id, .. } = &*self.caller.slot;
             ready!(idle.poll(context, port, *id, self.is_writing));
             self.idle = None;
-            self.admission = Admission::Closed;
+            self.admission = ConnectionAdmission::Closed;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
-        match &mut self.silence {
+        match &mut self.header_timer {
             Some(silence) => silence
                 .as_mut()
                 .poll(context)
@@ -259,13 +262,13 @@ impl Connection {
         let Some(secured) = &self.caller.slot.secured else {
             return Poll::Ready(Ok(()));
         };
-        let is_known = secured.shown.get().is_some();
-        let ready = match self.transport.poll_ready(context, &secured.shown) {
+        let is_known = secured.client_chain.get().is_some();
+        let ready = match self.transport.poll_ready(context, &secured.client_chain) {
             Poll::Ready(Ok(())) => {
-                let has_shaken_hands = !is_known && secured.shown.get().is_some();
+                let has_shaken_hands = !is_known && secured.client_chain.get().is_some();
                 if has_shaken_hands && secured.is_member() {
                     // A member keeps its slot, although its first call may take a while to arrive.
-                    self.caller.identify();
+                    self.caller.mark_internal();
                 }
                 if has_shaken_hands && secured.certificate_expiry().is_some() {
                     self.replaced = Some(secured.replaced());
@@ -273,14 +276,14 @@ impl Connection {
                     context.waker().wake_by_ref();
                 }
                 if has_shaken_hands && self.serves_http1 {
-                    self.silence = None;
-                    self.idle = Some(Idle::new(SILENCE_MAX));
+                    self.header_timer = None;
+                    self.idle = Some(IdleConnectionState::new(HEADER_TIMEOUT));
                 }
                 return Poll::Ready(Ok(()));
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             // An HTTP/2 server writes first, and so may wait here without reading.
-            Poll::Pending => self.poll_silence(context),
+            Poll::Pending => self.poll_timeouts(context),
         };
         if let Poll::Ready(Err(error)) = &ready
             && self.transport.is_in_handshake()
@@ -290,7 +293,7 @@ impl Connection {
         ready
     }
 
-    fn write_with<T>(&mut self, write: impl FnOnce(Pin<&mut Transport>) -> Poll<T>) -> Poll<T> {
+    fn write_with<T>(&mut self, write: impl FnOnce(Pin<&mut InboundTransport>) -> Poll<T>) -> Poll<T> {
         let written = write(Pin::new(&mut self.transport));
         self.is_writing = written.is_pending();
         written
@@ -308,7 +311,7 @@ impl Connection {
     }
 }
 
-impl fmt::Debug for Connection {
+impl fmt::Debug for InboundConnection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Connection")
@@ -317,13 +320,13 @@ impl fmt::Debug for Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for InboundConnection {
     fn drop(&mut self) {
         self.caller.slot.port.release(self.caller.slot.id);
     }
 }
 
-impl Caller {
+impl CallerConnection {
     /// The connection of a call, unless the call arrived on another kind of port, such as a unix socket.
     pub fn of(extensions: &Extensions) -> Option<&Self> {
         extensions.get()
@@ -335,11 +338,11 @@ impl Caller {
     }
 
     /// How the call has reached this server, and the certificate of its client.
-    pub fn channel(&self) -> Channel {
+    pub fn channel(&self) -> ConnectionSecurity {
         self.slot
             .secured
             .as_ref()
-            .map_or(Channel::Plaintext, Secured::channel)
+            .map_or(ConnectionSecurity::Plaintext, ConnectionTlsState::channel)
     }
 
     /// When the accepted certificate of a client expires. The connection is closed a few seconds later. Members have no such limit, so
@@ -364,21 +367,21 @@ impl Caller {
     }
 
     /// Marks the connection as internal to the cluster, such as that of another node. It keeps its slot, and takes none from clients.
-    pub fn identify(&self) {
-        if !self.slot.is_identified.swap(true, Ordering::Relaxed) {
-            self.slot.port.identify(self.slot.id);
+    pub fn mark_internal(&self) {
+        if !self.slot.is_internal.swap(true, Ordering::Relaxed) {
+            self.slot.port.mark_internal(self.slot.id);
         }
     }
 
-    /// Whether [`Caller::identify`] was called.
-    pub fn is_identified(&self) -> bool {
-        self.slot.is_identified.load(Ordering::Relaxed)
+    /// Whether [`CallerConnection::mark_internal`] was called.
+    pub fn is_internal(&self) -> bool {
+        self.slot.is_internal.load(Ordering::Relaxed)
     }
 
     /// Marks the connection as used to manage the cluster. It may stay in a part of the slots that are reserved for nodes.
-    pub fn manage(&self) {
-        if !self.is_identified() {
-            self.slot.port.manage(self.slot.id);
+    pub fn mark_management(&self) {
+        if !self.is_internal() {
+            self.slot.port.mark_management(self.slot.id);
         }
     }
 
@@ -393,39 +396,40 @@ impl Caller {
 }
 
 /// An interceptor for services that only the cluster itself calls: their callers' connections belong to it.
-pub fn identify(request: Request<()>) -> Result<Request<()>, Status> {
-    if let Some(caller) = Caller::of(request.extensions()) {
-        caller.identify();
+pub fn mark_internal(request: Request<()>) -> Result<Request<()>, Status> {
+    if let Some(caller) = CallerConnection::of(request.extensions()) {
+        caller.mark_internal();
     }
     Ok(request)
 }
 
 /// An interceptor for services that nodes and people call to manage the cluster.
-pub fn manage(request: Request<()>) -> Result<Request<()>, Status> {
-    if let Some(caller) = Caller::of(request.extensions()) {
-        caller.manage();
+pub fn mark_management(request: Request<()>) -> Result<Request<()>, Status> {
+    if let Some(caller) = CallerConnection::of(request.extensions()) {
+        caller.mark_management();
     }
     Ok(request)
 }
 
-impl Connected for Connection {
-    type ConnectInfo = Caller;
+impl Connected for InboundConnection {
+    type ConnectInfo = CallerConnection;
 
-    fn connect_info(&self) -> Caller {
+    fn connect_info(&self) -> CallerConnection {
         self.caller.clone()
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for InboundConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(activity) = self.server.as_mut().and_then(Server::change) {
+        if let Some(activity) = self.server.as_mut().and_then(Http1ServerObserver::change) {
             self.end_idle()?;
-            self.silence = None;
-            self.idle = (activity == Activity::AwaitsRequest).then(|| Idle::new(IDLE_MIN));
+            self.header_timer = None;
+            self.idle =
+                (activity == Http1ServerActivity::AwaitsRequest).then(|| IdleConnectionState::new(IDLE_MIN));
         }
         if !self.peeked.is_empty() {
             let count = self.peeked.len().min(buffer.remaining());
@@ -437,7 +441,7 @@ impl AsyncRead for Connection {
             Poll::Ready(()) => Pin::new(&mut self.transport).poll_read(context, buffer),
             Poll::Pending => Poll::Pending,
         };
-        let is_first = self.frames.is_at_start() && matches!(self.transport, Transport::Plain(_));
+        let is_first = self.frames.is_at_start() && matches!(self.transport, InboundTransport::Plain(_));
         if is_first && buffer.filled().get(before) == Some(&HANDSHAKE) {
             let why = "TLS is off on this port: connect without TLS, or see --tls-clients and --tls-peers";
             self.report_handshake(&io::Error::other(why));
@@ -448,21 +452,22 @@ impl AsyncRead for Connection {
             let completes = self.frames.take(bytes);
             if self.server.is_none() {
                 if completes {
-                    self.silence = None;
+                    self.header_timer = None;
                 }
                 if self.frames.is_unfinished() {
-                    self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+                    self.header_timer
+                        .get_or_insert_with(|| Box::pin(sleep(HEADER_TIMEOUT)));
                 }
             }
         }
         if read.is_pending() {
-            return self.poll_silence(context);
+            return self.poll_timeouts(context);
         }
         read
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for InboundConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

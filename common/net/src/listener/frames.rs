@@ -1,8 +1,8 @@
 //! Follows the frames that a client of HTTP/2 sends (RFC 9113, 4.1), far enough to tell whether it is in the middle of a request's headers.
 //! h2 shows nothing of a request until these are complete, so a server cannot limit their time itself.
 
-/// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
-/// answered long before the timeout.
+/// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request gets
+/// its response long before the timeout.
 pub(super) const GREETING: usize = 24;
 pub(super) const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -12,13 +12,13 @@ const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
 
-/// The position in the bytes of a connection.
+/// Tracks the position in the HTTP/2 frames of a connection.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
+pub(super) struct Http2FrameTracker {
     /// Bytes of the greeting that have arrived.
     greeted: usize,
     /// The greeting is not that of HTTP/2.
-    is_foreign: bool,
+    is_other_protocol: bool,
     /// The head of the current frame, of which `filled` bytes have arrived.
     head: [u8; HEAD],
     filled: usize,
@@ -27,13 +27,13 @@ pub(super) struct Frames {
     is_in_headers: bool,
 }
 
-impl Frames {
+impl Http2FrameTracker {
     /// Whether no byte has arrived.
     pub(super) fn is_at_start(&self) -> bool {
         self.greeted == 0
     }
 
-    /// Whether the client owes the rest of its greeting, or of headers that it has begun.
+    /// Whether the client has yet to send the rest of its greeting, or of headers that it has begun.
     pub(super) fn is_unfinished(&self) -> bool {
         self.greeted < GREETING || self.is_in_headers
     }
@@ -43,11 +43,11 @@ impl Frames {
         let mut completes = false;
         if self.greeted < GREETING {
             let greeting = split_off(&mut bytes, GREETING - self.greeted);
-            self.is_foreign |= !PREFACE[self.greeted..].starts_with(greeting);
+            self.is_other_protocol |= !PREFACE[self.greeted..].starts_with(greeting);
             self.greeted += greeting.len();
             completes = self.greeted == GREETING;
         }
-        while !self.is_foreign && !bytes.is_empty() {
+        while !self.is_other_protocol && !bytes.is_empty() {
             if self.filled < HEAD {
                 let part = split_off(&mut bytes, HEAD - self.filled);
                 self.head[self.filled..][..part.len()].copy_from_slice(part);
@@ -98,7 +98,7 @@ pub(super) mod tests {
         let all = [&before[..], &headers, &frame(0, 1, b"e")].concat();
         let end = before.len() + headers.len();
         for size in [1, 2, 7, 9, 10, 4_096, all.len()] {
-            let mut frames = Frames::default();
+            let mut frames = Http2FrameTracker::default();
             let mut taken = 0;
             for part in all.chunks(size) {
                 let passed = taken + 1..=taken + part.len();
@@ -116,7 +116,7 @@ pub(super) mod tests {
 
     #[test]
     fn other_protocols_have_no_frames() {
-        let mut frames = Frames::default();
+        let mut frames = Http2FrameTracker::default();
         assert!(frames.take(&[&[b'A'; GREETING][..], &frame(HEADERS, 0, b"a")].concat()));
         assert!(!frames.is_unfinished());
     }

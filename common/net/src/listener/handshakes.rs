@@ -14,13 +14,13 @@ const LINES_MAX: u32 = 10;
 
 /// The failed handshakes of a port.
 #[derive(Debug)]
-pub(super) struct Handshakes {
+pub(super) struct HandshakeFailureLog {
     port: &'static str,
     failures: Counter,
     lines: Mutex<Bucket>,
 }
 
-impl Handshakes {
+impl HandshakeFailureLog {
     pub(super) fn new(port: &'static str, failures: Counter) -> Self {
         Self {
             port,

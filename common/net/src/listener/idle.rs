@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::Port;
-use super::slots::Id;
+use super::ListenerState;
+use super::slots::InboundConnectionId;
 
 /// An idle connection is closed after this time. Common pools and load balancers keep theirs for 60 to 90 s.
 pub(super) const IDLE_MAX: Duration = Duration::from_mins(2);
 /// After a response, a connection keeps its slot for at least this long. So busy connections never take the lock of the port.
 pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// The time until the first byte of a request.
-pub(super) struct Idle {
+/// The state of a connection that waits for the first byte of a request.
+pub(super) struct IdleConnectionState {
     ends: Instant,
     /// Runs until the next attempt to offer the slot, and after the offer until `ends`.
     timer: Pin<Box<Sleep>>,
@@ -28,7 +28,7 @@ pub(super) struct Idle {
     offer: Option<oneshot::Receiver<Infallible>>,
 }
 
-impl Idle {
+impl IdleConnectionState {
     /// The connection offers its slot after `keeps_slot`.
     pub(super) fn new(keeps_slot: Duration) -> Self {
         let timer = Box::pin(sleep(keeps_slot));
@@ -43,8 +43,8 @@ impl Idle {
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
-        port: &Port,
-        id: Id,
+        port: &ListenerState,
+        id: InboundConnectionId,
         is_writing: bool,
     ) -> Poll<()> {
         loop {
@@ -70,7 +70,7 @@ impl Idle {
     }
 
     /// A request begins. Returns whether the connection still has its slot.
-    pub(super) fn end(self, port: &Port, id: Id) -> bool {
+    pub(super) fn end(self, port: &ListenerState, id: InboundConnectionId) -> bool {
         self.offer.is_none() || port.with(|slots| slots.withdraw(id))
     }
 }
@@ -83,12 +83,12 @@ pub struct RequestTimer {
     changes: Arc<AtomicU64>,
 }
 
-struct Waiting(RequestTimer);
+struct HeaderWaitGuard(RequestTimer);
 
 impl hyper::rt::Timer for RequestTimer {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
         self.changes.fetch_add(1, Ordering::Relaxed);
-        Box::pin(Waiting(self.clone()))
+        Box::pin(HeaderWaitGuard(self.clone()))
     }
 
     fn sleep_until(&self, _: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
@@ -96,9 +96,9 @@ impl hyper::rt::Timer for RequestTimer {
     }
 }
 
-impl hyper::rt::Sleep for Waiting {}
+impl hyper::rt::Sleep for HeaderWaitGuard {}
 
-impl Future for Waiting {
+impl Future for HeaderWaitGuard {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
@@ -106,7 +106,7 @@ impl Future for Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for HeaderWaitGuard {
     fn drop(&mut self) {
         self.0.changes.fetch_add(1, Ordering::Relaxed);
     }
@@ -114,18 +114,18 @@ impl Drop for Waiting {
 
 /// The current activity of an HTTP/1 server on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Activity {
+pub(super) enum Http1ServerActivity {
     AwaitsRequest,
-    Answers,
+    Responds,
 }
 
 /// A connection's view of its [`RequestTimer`].
-pub(super) struct Server {
+pub(super) struct Http1ServerObserver {
     pub(super) timer: RequestTimer,
     seen: u64,
 }
 
-impl Server {
+impl Http1ServerObserver {
     /// The wait for the first request is no change: it began when the connection was accepted.
     pub(super) fn new() -> Self {
         let timer = RequestTimer::default();
@@ -133,16 +133,16 @@ impl Server {
     }
 
     /// The activity that the server has begun since the last call, if any.
-    pub(super) fn change(&mut self) -> Option<Activity> {
+    pub(super) fn change(&mut self) -> Option<Http1ServerActivity> {
         let changes = self.timer.changes.load(Ordering::Relaxed);
         if changes <= self.seen {
             return None;
         }
         self.seen = changes;
         Some(if changes.is_multiple_of(2) {
-            Activity::Answers
+            Http1ServerActivity::Responds
         } else {
-            Activity::AwaitsRequest
+            Http1ServerActivity::AwaitsRequest
         })
     }
 }

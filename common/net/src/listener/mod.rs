@@ -35,12 +35,12 @@ use tokio_stream::Stream;
 use raftlog_process::clock;
 use raftlog_time::bucket::Bucket;
 
-pub use connection::{Caller, Connection, identify, manage};
-use handshakes::Handshakes;
+pub use connection::{CallerConnection, InboundConnection, mark_internal, mark_management};
+use handshakes::HandshakeFailureLog;
 pub use idle::RequestTimer;
-pub use secured::Channel;
+pub use secured::ConnectionSecurity;
 use secured::PortSecurity;
-use slots::{Accepted, Id, Slots};
+use slots::{AcceptOutcome, ConnectionSlotTable, InboundConnectionId};
 
 /// Each port may use a quarter of the file descriptors. A process has at most three ports, which leaves a quarter for its own connections
 /// and files.
@@ -78,44 +78,44 @@ pub fn connections_max(descriptors: u64) -> usize {
 
 /// Label `port`: the purpose of a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Name {
+struct PortLabel {
     port: &'static str,
 }
 
-type Numbers = Family<Name, Gauge<u64, AtomicU64>>;
+type GaugesByPort = Family<PortLabel, Gauge<u64, AtomicU64>>;
 
 /// The limit on the connections of each port of a process, and their metrics.
 #[derive(Debug, Clone)]
-pub struct Connections {
+pub struct ConnectionLimiter {
     max: usize,
-    metrics: Metrics,
+    metrics: ConnectionMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ConnectionMetrics {
         /// Open connections, by port
-        open: Numbers = "connections_open",
+        open: GaugesByPort = "connections_open",
         /// Open connections of the cluster itself, such as those between nodes, by port
-        internal: Numbers = "raftlog_connections_internal",
+        internal: GaugesByPort = "raftlog_connections_internal",
         /// Maximum number of open connections, by port
-        limit: Numbers = "raftlog_connections_limit",
+        limit: GaugesByPort = "raftlog_connections_limit",
         /// Connections within the limit that only the cluster itself can use, by port
-        reserved: Numbers = "raftlog_connections_reserved",
+        reserved: GaugesByPort = "raftlog_connections_reserved",
         /// Connections closed because the port had too many, by port
-        refused: Family<Name, Counter> = "connections_refused",
+        refused: Family<PortLabel, Counter> = "connections_refused",
         /// Idle connections of HTTP/1 that were closed because a new connection needed their slot, by port
-        displaced: Family<Name, Counter> = "raftlog_connections_displaced",
+        displaced: Family<PortLabel, Counter> = "raftlog_connections_displaced",
         /// TLS handshakes of clients and members that failed, by port; the log has the reasons
-        handshakes: Family<Name, Counter> = "raftlog_tls_handshake_failures",
+        handshakes: Family<PortLabel, Counter> = "raftlog_tls_handshake_failures",
     }
 }
 
-impl Connections {
+impl ConnectionLimiter {
     /// Allows `max` connections on each port.
     pub fn new(max: usize) -> Self {
         Self {
             max,
-            metrics: Metrics::default(),
+            metrics: ConnectionMetrics::default(),
         }
     }
 
@@ -135,22 +135,22 @@ impl Connections {
     }
 
     /// As [`Self::bound`], for a port that the cluster itself uses, and maybe clients as well. A part of the connections is reserved for
-    /// the cluster. The services of the port tell by [`Caller`] whose connection a call arrived on.
+    /// the cluster. The services of the port tell by [`CallerConnection`] whose connection a call arrived on.
     pub fn bound_with_reserve(&self, port: &'static str, listener: TcpListener) -> BoundedListener {
         self.bound_with(self.max / RESERVE_DIVISOR, port, listener)
     }
 
     fn bound_with(&self, reserved: usize, name: &'static str, listener: TcpListener) -> BoundedListener {
-        let label = Name { port: name };
+        let label = PortLabel { port: name };
         self.metrics.limit.get_or_create(&label).set(number(self.max));
         self.metrics.reserved.get_or_create(&label).set(number(reserved));
-        let port = Port {
-            slots: Mutex::new(Slots::new(self.max, reserved)),
+        let port = ListenerState {
+            slots: Mutex::new(ConnectionSlotTable::new(self.max, reserved)),
             open: self.metrics.open.get_or_create_owned(&label),
             internal: self.metrics.internal.get_or_create_owned(&label),
-            refused: self.metrics.refused.get_or_create_owned(&label),
+            rejected: self.metrics.refused.get_or_create_owned(&label),
             displaced: self.metrics.displaced.get_or_create_owned(&label),
-            handshakes: Handshakes::new(name, self.metrics.handshakes.get_or_create_owned(&label)),
+            handshakes: HandshakeFailureLog::new(name, self.metrics.handshakes.get_or_create_owned(&label)),
         };
         BoundedListener {
             listener,
@@ -166,21 +166,21 @@ impl Connections {
 }
 
 /// The end of a trial or of an offer, which a connection notices because the sender is dropped.
-type Signal = oneshot::Sender<Infallible>;
+type ConnectionSlotSignal = oneshot::Sender<Infallible>;
 
 /// The slots of a port, which its listener, its connections and their calls share, with their metrics.
 #[derive(Debug)]
-struct Port {
-    slots: Mutex<Slots<Signal>>,
+struct ListenerState {
+    slots: Mutex<ConnectionSlotTable<ConnectionSlotSignal>>,
     open: Gauge<u64, AtomicU64>,
     internal: Gauge<u64, AtomicU64>,
-    refused: Counter,
+    rejected: Counter,
     displaced: Counter,
-    handshakes: Handshakes,
+    handshakes: HandshakeFailureLog,
 }
 
-impl Port {
-    fn with<R>(&self, change: impl FnOnce(&mut Slots<Signal>) -> R) -> R {
+impl ListenerState {
+    fn with<R>(&self, change: impl FnOnce(&mut ConnectionSlotTable<ConnectionSlotSignal>) -> R) -> R {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let displaced = slots.displaced();
         let result = change(&mut slots);
@@ -190,32 +190,32 @@ impl Port {
         result
     }
 
-    fn identify(&self, id: Id) {
-        self.with(|slots| slots.identify(id));
+    fn mark_internal(&self, id: InboundConnectionId) {
+        self.with(|slots| slots.mark_internal(id));
     }
 
-    fn manage(&self, id: Id) {
-        self.with(|slots| slots.manage(id));
+    fn mark_management(&self, id: InboundConnectionId) {
+        self.with(|slots| slots.mark_management(id));
     }
 
-    fn admit(&self, id: Id) -> bool {
+    fn admit(&self, id: InboundConnectionId) -> bool {
         self.with(|slots| slots.admit(id))
     }
 
-    fn holds(&self, id: Id) -> bool {
+    fn holds(&self, id: InboundConnectionId) -> bool {
         self.with(|slots| slots.holds(id))
     }
 
     /// The connection has made no call in time. It stays if clients have a free slot; otherwise it loses its slot.
-    fn end_trial(&self, id: Id) -> bool {
+    fn end_trial(&self, id: InboundConnectionId) -> bool {
         let stays = self.admit(id);
         if !stays && self.release(id) {
-            self.refused.inc();
+            self.rejected.inc();
         }
         stays
     }
 
-    fn release(&self, id: Id) -> bool {
+    fn release(&self, id: InboundConnectionId) -> bool {
         self.with(|slots| slots.release(id))
     }
 }
@@ -227,7 +227,7 @@ pub struct BoundedListener {
     listener: TcpListener,
     name: &'static str,
     clients_max: usize,
-    port: Arc<Port>,
+    port: Arc<ListenerState>,
     /// Limits the rate of warnings in the log.
     lines: Bucket,
     pause: Option<Pin<Box<Sleep>>>,
@@ -237,7 +237,7 @@ pub struct BoundedListener {
 
 impl BoundedListener {
     /// Accepts TLS as well, or instead of plaintext, as the settings say. The first byte of a connection tells them apart. Calls without
-    /// TLS arrive even if the settings require TLS, so that they can be refused with a message: see [`Caller::channel`].
+    /// TLS arrive even if the settings require TLS, so that they can be rejected with a message: see [`CallerConnection::channel`].
     #[must_use]
     pub fn secured(self, security: Security, audience: Audience) -> Self {
         Self {
@@ -251,7 +251,7 @@ impl BoundedListener {
     }
 
     /// For a port that serves HTTP/1: a new connection may be idle before its first request, and the TLS handshakes of a
-    /// [secured](Self::secured) port also offer HTTP/1.1. See [`Connection::is_http1`] and [`Connection::request_timer`].
+    /// [secured](Self::secured) port also offer HTTP/1.1. See [`InboundConnection::is_http1`] and [`InboundConnection::request_timer`].
     #[must_use]
     pub fn with_http1(mut self) -> Self {
         self.serves_http1 = true;
@@ -262,11 +262,11 @@ impl BoundedListener {
     }
 
     /// Accepts the next connection within the limit.
-    pub async fn accept(&mut self) -> Connection {
+    pub async fn accept(&mut self) -> InboundConnection {
         poll_fn(|context| self.poll_accept(context)).await
     }
 
-    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Connection> {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<InboundConnection> {
         for _ in 0..ACCEPTS_MAX {
             if let Some(pause) = &mut self.pause {
                 ready!(pause.as_mut().poll(context));
@@ -292,26 +292,26 @@ impl BoundedListener {
     }
 
     /// The connection, if there is a slot for it. Otherwise it is closed.
-    fn take(&mut self, stream: TcpStream) -> Option<Connection> {
+    fn take(&mut self, stream: TcpStream) -> Option<InboundConnection> {
         let (signal, decision) = oneshot::channel();
         let accepted = self.port.with(|slots| slots.accept(clock::now(), signal));
         let (id, decision) = match accepted {
-            Some(Accepted::Client(id)) => (id, None),
-            Some(Accepted::OnTrial { id, replaced }) => {
+            Some(AcceptOutcome::Client(id)) => (id, None),
+            Some(AcceptOutcome::OnTrial { id, replaced }) => {
                 if replaced {
-                    self.port.refused.inc();
+                    self.port.rejected.inc();
                 }
                 self.warn_of_full_port();
                 (id, Some(decision))
             }
             None => {
-                self.port.refused.inc();
+                self.port.rejected.inc();
                 self.warn_of_full_port();
                 return None;
             }
         };
         let security = self.security.clone();
-        Some(Connection::new(
+        Some(InboundConnection::new(
             stream,
             Arc::clone(&self.port),
             id,
@@ -339,7 +339,7 @@ impl BoundedListener {
 
 /// The stream of connections for gRPC servers. It never ends.
 impl Stream for BoundedListener {
-    type Item = io::Result<Connection>;
+    type Item = io::Result<InboundConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll_accept(context).map(|connection| Some(Ok(connection)))
@@ -350,7 +350,7 @@ fn number(connections: usize) -> u64 {
     u64::try_from(connections).unwrap_or(u64::MAX)
 }
 
-/// Whether an error concerns only a connection that its client has given up, and not the next connection.
+/// Whether an error concerns only a connection that its client has aborted, and not the next connection.
 fn concerns_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -372,7 +372,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tonic::transport::server::Connected as _;
 
-    use super::connection::{SILENCE_MAX, TRIAL_MAX};
+    use super::connection::{HEADER_TIMEOUT, TRIAL_MAX};
     use super::frames::GREETING;
     use super::*;
 
@@ -397,21 +397,21 @@ mod tests {
         assert_eq!(raised, limit.maximum.unwrap_or(u64::MAX));
     }
 
-    async fn listener(connections: &Connections) -> (BoundedListener, SocketAddr) {
+    async fn listener(connections: &ConnectionLimiter) -> (BoundedListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         (connections.bound("tests", listener), address)
     }
 
     /// A listener, and both ends of its only connection.
-    async fn connected() -> (BoundedListener, TcpStream, Connection) {
-        let (mut bounded, address) = listener(&Connections::new(1)).await;
+    async fn connected() -> (BoundedListener, TcpStream, InboundConnection) {
+        let (mut bounded, address) = listener(&ConnectionLimiter::new(1)).await;
         let caller = TcpStream::connect(address).await.unwrap();
         let accepted = bounded.accept().await;
         (bounded, caller, accepted)
     }
 
-    fn assert_metrics(connections: &Connections, lines: &[&str]) {
+    fn assert_metrics(connections: &ConnectionLimiter, lines: &[&str]) {
         let mut registry = Registry::default();
         connections.register(&mut registry);
         let mut text = String::new();
@@ -423,7 +423,7 @@ mod tests {
 
     #[tokio::test]
     async fn connections_beyond_the_limit_are_closed_until_another_connection_ends() {
-        let connections = Connections::new(2);
+        let connections = ConnectionLimiter::new(2);
         let (mut bounded, address) = listener(&connections).await;
         let mut callers = Vec::new();
         for _ in 0..3 {
@@ -478,9 +478,9 @@ mod tests {
         };
         let security = Security::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
-        let (bounded, address) = listener(&Connections::new(8)).await;
+        let (bounded, address) = listener(&ConnectionLimiter::new(8)).await;
         let mut bounded = bounded.secured(security.clone(), Audience::Both);
-        let serve = async |connection: &mut Connection| {
+        let serve = async |connection: &mut InboundConnection| {
             let mut greeting = [0; GREETING];
             connection.read_exact(&mut greeting).await.unwrap();
             connection.write_all(&greeting).await.unwrap();
@@ -489,18 +489,18 @@ mod tests {
         };
         let call = async |mut stream: raftlog_tls::Stream| {
             let mut sent = [7; GREETING];
-            let mut answer = [0; GREETING];
+            let mut response = [0; GREETING];
             stream.write_all(&sent).await.unwrap();
             stream.flush().await.unwrap();
-            stream.read_exact(&mut answer).await.unwrap();
-            sent.swap_with_slice(&mut answer);
-            assert_eq!(sent, answer);
+            stream.read_exact(&mut response).await.unwrap();
+            sent.swap_with_slice(&mut response);
+            assert_eq!(sent, response);
             stream
         };
         let plain = TcpStream::connect(address).await.unwrap();
         let mut accepted = bounded.accept().await;
         let (mut plain, channel) = tokio::join!(call(raftlog_tls::Stream::Left(plain)), serve(&mut accepted));
-        assert_eq!(channel, Channel::Plaintext);
+        assert_eq!(channel, ConnectionSecurity::Plaintext);
 
         let client = security.current().client().unwrap().clone();
         let connecting = async {
@@ -514,7 +514,7 @@ mod tests {
             (connection, channel)
         };
         let (_tls, (mut encrypted, channel)) = tokio::join!(connecting, serving);
-        assert_eq!(channel, Channel::Tls(Arc::new(Presented::Member)));
+        assert_eq!(channel, ConnectionSecurity::Tls(Arc::new(Presented::Member)));
 
         let waiting = tokio::spawn(async move { accepted.read(&mut [0]).await });
         security.load(Some(Mode::Require), Some(Mode::Require)).unwrap();
@@ -530,7 +530,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_nodes_keep_a_connection_in_the_reserve() {
-        let connections = Connections::new(16);
+        let connections = ConnectionLimiter::new(16);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut bounded = connections.bound_with_reserve("tests", listener);
@@ -548,7 +548,7 @@ mod tests {
                 .all(|connection| connection.connect_info().admit())
         );
         assert!(!client.connect_info().admit());
-        node.connect_info().identify();
+        node.connect_info().mark_internal();
         assert!(node.connect_info().admit());
         let error = client.read(&mut [0]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
@@ -587,12 +587,12 @@ mod tests {
         security.load(None, None).unwrap();
         tokio::time::pause();
         for sent in [&[][..], &[22, 3, 1]] {
-            let (bounded, address) = listener(&Connections::new(1)).await;
+            let (bounded, address) = listener(&ConnectionLimiter::new(1)).await;
             let mut bounded = bounded.secured(security.clone(), Audience::Both);
             let mut caller = TcpStream::connect(address).await.unwrap();
             let mut accepted = bounded.accept().await;
             caller.write_all(sent).await.unwrap();
-            let written = tokio::time::timeout(SILENCE_MAX * 2, accepted.write_all(&[0; GREETING])).await;
+            let written = tokio::time::timeout(HEADER_TIMEOUT * 2, accepted.write_all(&[0; GREETING])).await;
             assert_eq!(
                 written.unwrap().unwrap_err().kind(),
                 io::ErrorKind::TimedOut,
@@ -603,7 +603,7 @@ mod tests {
 
     #[tokio::test]
     async fn port_for_http1_waits_long_for_a_request_but_not_for_a_handshake() {
-        async fn seconds_until_closed(mut accepted: Connection) -> u64 {
+        async fn seconds_until_closed(mut accepted: InboundConnection) -> u64 {
             // A paused clock would jump while bytes are on their way.
             let arriving = tokio::time::timeout(Duration::from_millis(50), accepted.is_http1()).await;
             assert!(arriving.is_err());
@@ -623,7 +623,7 @@ mod tests {
         };
         let security = Security::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
-        let (bounded, address) = listener(&Connections::new(1)).await;
+        let (bounded, address) = listener(&ConnectionLimiter::new(1)).await;
         let mut bounded = bounded.secured(security.clone(), Audience::Both).with_http1();
         for sent in [&[][..], &[22, 3, 1], b"PRI"] {
             let mut caller = TcpStream::connect(address).await.unwrap();
@@ -641,7 +641,7 @@ mod tests {
 
     #[tokio::test]
     async fn first_bytes_tell_the_protocol_and_are_still_read() {
-        let (mut bounded, address) = listener(&Connections::new(1)).await;
+        let (mut bounded, address) = listener(&ConnectionLimiter::new(1)).await;
         for (sent, is_http1) in [
             (&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nframes"[..], false),
             (b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", true),
@@ -671,7 +671,7 @@ mod tests {
         caller.write_all(&greeting).await.unwrap();
         accepted.read_exact(&mut greeting).await.unwrap();
         let mut byte = [0];
-        let silent = tokio::time::timeout(SILENCE_MAX * 10, accepted.read(&mut byte));
+        let silent = tokio::time::timeout(HEADER_TIMEOUT * 10, accepted.read(&mut byte));
         assert!(silent.await.is_err(), "the connection stays open");
     }
 
@@ -679,15 +679,19 @@ mod tests {
     async fn each_request_of_http2_has_a_limited_time_for_its_headers() {
         use super::frames::{PREFACE, tests::frame};
 
-        /// Sends bytes. Returns how long the connection stays open afterwards, up to `patience`.
-        async fn stays((caller, accepted): &mut (TcpStream, Connection), bytes: &[u8], patience: u64) -> u64 {
+        /// Sends bytes. Returns how long the connection stays open afterwards, up to `timeout`.
+        async fn stays(
+            (caller, accepted): &mut (TcpStream, InboundConnection),
+            bytes: &[u8],
+            timeout: u64,
+        ) -> u64 {
             // A paused clock would jump while the bytes are on their way.
             tokio::time::resume();
             caller.write_all(bytes).await.unwrap();
             accepted.read_exact(&mut vec![0; bytes.len()]).await.unwrap();
             tokio::time::pause();
             let start = tokio::time::Instant::now();
-            if let Ok(read) = tokio::time::timeout(Duration::from_secs(patience), accepted.read_u8()).await {
+            if let Ok(read) = tokio::time::timeout(Duration::from_secs(timeout), accepted.read_u8()).await {
                 assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
             }
             (start.elapsed() + Duration::from_millis(900)).as_secs()

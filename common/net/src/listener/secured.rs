@@ -11,21 +11,21 @@ use raftlog_tls::{Audience, Presented, Security, Settings, chain_expiry};
 use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
-use super::transport::Shown;
+use super::transport::ClientCertChain;
 
 /// A connection stays this long after its client's certificate has expired, so that its calls can end with a response.
 const EXPIRY_GRACE: Duration = Duration::from_secs(4);
 
 /// How a call has reached this server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Channel {
+pub enum ConnectionSecurity {
     /// Without TLS.
     Plaintext,
     /// With TLS. The client has shown this certificate.
     Tls(Arc<Presented>),
 }
 
-impl Channel {
+impl ConnectionSecurity {
     /// Whether the client has shown a certificate that is not accepted.
     pub fn has_rejected_certificate(&self) -> bool {
         matches!(self, Self::Tls(presented) if matches!(**presented, Presented::Rejected(_)))
@@ -41,28 +41,28 @@ pub(super) struct PortSecurity {
     pub(super) offers_http1: bool,
 }
 
-/// Ends when other settings are in force, or the connection has to be closed.
-pub(super) type Replaced = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+/// Resolves when the TLS settings change, or the connection has to be closed.
+pub(super) type TlsChangeFuture = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 /// The TLS side of a connection.
 #[derive(Debug)]
-pub(super) struct Secured {
+pub(super) struct ConnectionTlsState {
     port: PortSecurity,
-    pub(super) shown: Shown,
-    /// The verification result of the client's certificate, and the settings by which it was judged.
-    judged: Mutex<Option<(Arc<Settings>, Arc<Presented>)>>,
-    /// When the chain in `shown` expires.
+    pub(super) client_chain: ClientCertChain,
+    /// The verification result of the client's certificate, and the settings under which it was verified.
+    verified: Mutex<Option<(Arc<Settings>, Arc<Presented>)>>,
+    /// When `client_chain` expires.
     expiry: OnceLock<Option<UnixMicros>>,
     /// Cancelled to close the connection.
     closing: CancellationToken,
 }
 
-impl Secured {
+impl ConnectionTlsState {
     pub(super) fn new(port: PortSecurity) -> Self {
         Self {
             port,
-            shown: Shown::default(),
-            judged: Mutex::default(),
+            client_chain: ClientCertChain::default(),
+            verified: Mutex::default(),
             expiry: OnceLock::new(),
             closing: CancellationToken::new(),
         }
@@ -79,7 +79,7 @@ impl Secured {
         Some(config)
     }
 
-    pub(super) fn replaced(&self) -> Replaced {
+    pub(super) fn replaced(&self) -> TlsChangeFuture {
         let replaced = self.port.security.current().replaced();
         let closing = self.closing.clone().cancelled_owned();
         let deadline = self.deadline();
@@ -92,26 +92,27 @@ impl Secured {
         })
     }
 
-    pub(super) fn channel(&self) -> Channel {
-        let Some((chain, at)) = self.shown.get() else {
-            return Channel::Plaintext;
+    pub(super) fn channel(&self) -> ConnectionSecurity {
+        let Some((chain, at)) = self.client_chain.get() else {
+            return ConnectionSecurity::Plaintext;
         };
         let settings = self.port.security.current();
-        let mut judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut judged = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((under, presented)) = &*judged
             && Arc::ptr_eq(under, &settings)
         {
-            return Channel::Tls(Arc::clone(presented));
+            return ConnectionSecurity::Tls(Arc::clone(presented));
         }
         let presented = Arc::new(settings.identify(chain, *at));
         *judged = Some((settings, Arc::clone(&presented)));
-        Channel::Tls(presented)
+        ConnectionSecurity::Tls(presented)
     }
 
-    /// See [`Caller::certificate_expiry`](super::Caller::certificate_expiry).
+    /// See [`CallerConnection::certificate_expiry`](super::CallerConnection::certificate_expiry).
     pub(super) fn certificate_expiry(&self) -> Option<UnixMicros> {
-        let (chain, at) = self.shown.get()?;
-        if !matches!(self.channel(), Channel::Tls(presented) if matches!(*presented, Presented::Client(_))) {
+        let (chain, at) = self.client_chain.get()?;
+        if !matches!(self.channel(), ConnectionSecurity::Tls(presented) if matches!(*presented, Presented::Client(_)))
+        {
             return None;
         }
         *self
@@ -130,7 +131,7 @@ impl Secured {
 
     /// Whether the client is a member of the cluster.
     pub(super) fn is_member(&self) -> bool {
-        matches!(self.channel(), Channel::Tls(presented) if *presented == Presented::Member)
+        matches!(self.channel(), ConnectionSecurity::Tls(presented) if *presented == Presented::Member)
     }
 
     /// Whether the settings in force and the client's certificate allow the connection to stay.
@@ -141,8 +142,8 @@ impl Secured {
         let modes = self.port.security.current().modes;
         let audience = self.port.audience;
         match self.channel() {
-            Channel::Plaintext => modes.accept_plaintext(audience),
-            tls @ Channel::Tls(_) => modes.accept_tls(audience) && !tls.has_rejected_certificate(),
+            ConnectionSecurity::Plaintext => modes.accept_plaintext(audience),
+            tls @ ConnectionSecurity::Tls(_) => modes.accept_tls(audience) && !tls.has_rejected_certificate(),
         }
     }
 }

@@ -21,46 +21,46 @@ const TRIAL_MIN: Duration = Duration::from_millis(100);
 const MANAGEMENT_DIVISOR: usize = 2;
 
 /// Identifies an accepted connection of a port.
-pub(super) type Id = u64;
+pub(super) type InboundConnectionId = u64;
 
 /// The connections of a port. `S` is a signal to a connection: it is dropped at the end of its trial, or of its offer.
 #[derive(Debug)]
-pub(super) struct Slots<S> {
+pub(super) struct ConnectionSlotTable<S> {
     max: usize,
     reserved: usize,
-    next: Id,
+    next: InboundConnectionId,
     /// Each with its key in `offers`, if it is idle.
-    clients: BTreeMap<Id, Option<u64>>,
+    clients: BTreeMap<InboundConnectionId, Option<u64>>,
     /// The idle clients, in the order of their offers.
-    offers: BTreeMap<u64, (Id, S)>,
+    offers: BTreeMap<u64, (InboundConnectionId, S)>,
     /// The number of offers that were taken.
     displaced: u64,
-    internal: BTreeSet<Id>,
+    internal: BTreeSet<InboundConnectionId>,
     /// The connections on trial, in the order of their arrival.
-    trials: BTreeMap<Id, Trial<S>>,
+    trials: BTreeMap<InboundConnectionId, TrialConnection<S>>,
 }
 
 #[derive(Debug)]
-struct Trial<S> {
-    /// From this time on, the connection gives up its slot to a new connection.
+struct TrialConnection<S> {
+    /// From this time on, a new connection may take this connection's slot.
     replaceable_at: Time,
     _signal: S,
 }
 
 /// How a connection was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Accepted {
+pub(super) enum AcceptOutcome {
     /// The connection has the slot of a client.
-    Client(Id),
+    Client(InboundConnectionId),
     /// The connection is in the reserve until it is known whose connection it is.
     OnTrial {
-        id: Id,
+        id: InboundConnectionId,
         /// Another connection on trial lost its slot.
         replaced: bool,
     },
 }
 
-impl<S> Slots<S> {
+impl<S> ConnectionSlotTable<S> {
     /// Of `max` slots, clients may take all but `reserved`.
     pub(super) fn new(max: usize, reserved: usize) -> Self {
         Self {
@@ -76,12 +76,12 @@ impl<S> Slots<S> {
     }
 
     /// Accepts a new connection, if there is a slot for it.
-    pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<Accepted> {
+    pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<AcceptOutcome> {
         let id = self.next;
         if (self.open() < self.max && self.has_slot_for_client()) || self.displace() {
             self.clients.insert(id, None);
             self.next += 1;
-            return Some(Accepted::Client(id));
+            return Some(AcceptOutcome::Client(id));
         }
         let replaced = self.open() >= self.max;
         if replaced {
@@ -89,17 +89,17 @@ impl<S> Slots<S> {
             let (&oldest, _) = trials.find(|(_, trial)| trial.replaceable_at <= now)?;
             self.trials.remove(&oldest);
         }
-        let trial = Trial {
+        let trial = TrialConnection {
             replaceable_at: now + TRIAL_MIN,
             _signal: signal,
         };
         self.trials.insert(id, trial);
         self.next += 1;
-        Some(Accepted::OnTrial { id, replaced })
+        Some(AcceptOutcome::OnTrial { id, replaced })
     }
 
     /// The connection is internal to the cluster, and keeps its slot.
-    pub(super) fn identify(&mut self, id: Id) {
+    pub(super) fn mark_internal(&mut self, id: InboundConnectionId) {
         if self.remove_client(id) || self.trials.remove(&id).is_some() {
             self.internal.insert(id);
         }
@@ -107,15 +107,15 @@ impl<S> Slots<S> {
 
     /// Notes that the connection is used to manage the cluster. Unless it has the slot of a client, it counts as internal if the reserve
     /// has room for it.
-    pub(super) fn manage(&mut self, id: Id) {
+    pub(super) fn mark_management(&mut self, id: InboundConnectionId) {
         if !self.clients.contains_key(&id) && self.internal.len() < self.reserved / MANAGEMENT_DIVISOR {
-            self.identify(id);
+            self.mark_internal(id);
         }
     }
 
     /// Marks a connection as a client's, and returns whether there is a slot for it. If not, the connection stays on trial, but a new
     /// connection may replace it at once.
-    pub(super) fn admit(&mut self, id: Id) -> bool {
+    pub(super) fn admit(&mut self, id: InboundConnectionId) -> bool {
         let has_slot = self.trials.contains_key(&id) && (self.has_slot_for_client() || self.displace());
         match self.trials.get_mut(&id) {
             Some(_) if has_slot => {
@@ -129,7 +129,7 @@ impl<S> Slots<S> {
     }
 
     /// An idle connection offers its slot. Returns false unless it is the slot of a client.
-    pub(super) fn offer(&mut self, id: Id, signal: S) -> bool {
+    pub(super) fn offer(&mut self, id: InboundConnectionId, signal: S) -> bool {
         let Some(offer) = self.clients.get_mut(&id) else {
             return false;
         };
@@ -143,7 +143,7 @@ impl<S> Slots<S> {
     }
 
     /// The connection is no longer idle. Returns whether it still has its slot.
-    pub(super) fn withdraw(&mut self, id: Id) -> bool {
+    pub(super) fn withdraw(&mut self, id: InboundConnectionId) -> bool {
         if let Some(key) = self.clients.get_mut(&id).and_then(Option::take) {
             self.offers.remove(&key);
         }
@@ -151,12 +151,12 @@ impl<S> Slots<S> {
     }
 
     /// Whether the connection has a slot that it keeps. A connection on trial has none.
-    pub(super) fn holds(&self, id: Id) -> bool {
+    pub(super) fn holds(&self, id: InboundConnectionId) -> bool {
         self.clients.contains_key(&id) || self.internal.contains(&id)
     }
 
     /// The connection has ended. Returns whether it still had a slot.
-    pub(super) fn release(&mut self, id: Id) -> bool {
+    pub(super) fn release(&mut self, id: InboundConnectionId) -> bool {
         self.remove_client(id) || self.internal.remove(&id) || self.trials.remove(&id).is_some()
     }
 
@@ -185,7 +185,7 @@ impl<S> Slots<S> {
         true
     }
 
-    fn remove_client(&mut self, id: Id) -> bool {
+    fn remove_client(&mut self, id: InboundConnectionId) -> bool {
         self.withdraw(id) && self.clients.remove(&id).is_some()
     }
 
@@ -202,24 +202,24 @@ mod tests {
 
     const LATER: Time = Time(1_000_000);
 
-    fn on_trial(id: Id, replaced: bool) -> Accepted {
-        Accepted::OnTrial { id, replaced }
+    fn on_trial(id: InboundConnectionId, replaced: bool) -> AcceptOutcome {
+        AcceptOutcome::OnTrial { id, replaced }
     }
 
     #[test]
     fn clients_cannot_take_the_reserve_and_nodes_get_in_whatever_clients_hold() {
-        let mut slots = Slots::new(4, 2);
+        let mut slots = ConnectionSlotTable::new(4, 2);
         let now = Time(0);
-        assert_eq!(slots.accept(now, ()), Some(Accepted::Client(0)));
-        assert_eq!(slots.accept(now, ()), Some(Accepted::Client(1)));
+        assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(0)));
+        assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(1)));
         assert_eq!(slots.accept(now, ()), Some(on_trial(2, false)));
         assert_eq!(slots.accept(now, ()), Some(on_trial(3, false)));
         // Both trials have just begun.
         assert_eq!(slots.accept(now, ()), None);
         assert_eq!(slots.accept(LATER, ()), Some(on_trial(4, true)));
-        slots.identify(4);
+        slots.mark_internal(4);
         assert_eq!(slots.accept(LATER, ()), Some(on_trial(5, true)));
-        slots.identify(5);
+        slots.mark_internal(5);
         assert!(slots.holds(4) && slots.holds(5) && !slots.holds(2) && !slots.holds(3));
         // Nothing is left but the slots of connections that are known.
         assert_eq!(slots.accept(LATER, ()), None);
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn client_on_trial_stays_only_if_another_client_has_left() {
-        let mut slots = Slots::new(3, 2);
+        let mut slots = ConnectionSlotTable::new(3, 2);
         slots.accept(Time(0), ());
         slots.accept(Time(0), ());
         assert!(slots.admit(0) && !slots.admit(1));
@@ -247,37 +247,37 @@ mod tests {
 
     #[test]
     fn node_that_arrived_among_clients_leaves_its_slot_to_them() {
-        let mut slots = Slots::new(3, 1);
+        let mut slots = ConnectionSlotTable::new(3, 1);
         slots.accept(Time(0), ());
-        slots.identify(0);
-        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(1)));
-        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(2)));
+        slots.mark_internal(0);
+        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(1)));
+        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(2)));
         assert_eq!(slots.accept(LATER, ()), None);
         assert_eq!((slots.open(), slots.internal()), (3, 1));
     }
 
     #[test]
     fn connections_that_manage_the_cluster_leave_slots_for_nodes() {
-        let mut slots = Slots::new(6, 4);
+        let mut slots = ConnectionSlotTable::new(6, 4);
         for id in 0..6 {
             slots.accept(Time(0), ());
-            slots.manage(id);
+            slots.mark_management(id);
         }
         assert_eq!((slots.open(), slots.internal()), (6, 2));
         assert_eq!(slots.accept(LATER, ()), Some(on_trial(6, true)));
-        slots.identify(6);
+        slots.mark_internal(6);
         assert!(slots.holds(0) && slots.holds(2) && slots.holds(6) && !slots.holds(4));
     }
 
     #[test]
     fn end_of_a_trial_drops_its_signal() {
-        let mut slots = Slots::new(3, 3);
+        let mut slots = ConnectionSlotTable::new(3, 3);
         let signals: Vec<Rc<()>> = (0..4).map(|_| Rc::default()).collect();
         for signal in &signals {
             slots.accept(LATER, Rc::clone(signal));
         }
         assert!(signals[..3].iter().all(|signal| Rc::strong_count(signal) == 2));
-        slots.identify(0);
+        slots.mark_internal(0);
         slots.release(1);
         slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
         slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
@@ -286,16 +286,16 @@ mod tests {
 
     #[test]
     fn new_clients_take_the_slots_of_idle_clients_in_the_order_of_their_offers() {
-        let mut slots = Slots::new(5, 1);
+        let mut slots = ConnectionSlotTable::new(5, 1);
         for _ in 0..5 {
             slots.accept(Time(0), ());
         }
         assert!(!slots.offer(4, ()), "it is on trial");
         assert!([3, 2, 1, 0].into_iter().all(|id| slots.offer(id, ())));
         assert!(slots.withdraw(3) && slots.release(2));
-        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(5)));
+        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(5)));
         assert_eq!(slots.displaced(), 0, "a slot was free");
-        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(6)));
+        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(6)));
         assert!(!slots.withdraw(1) && slots.holds(0));
         assert!(slots.admit(4) && !slots.holds(0));
         assert_eq!(slots.accept(Time(0), ()), Some(on_trial(7, false)));
@@ -305,10 +305,10 @@ mod tests {
 
     #[test]
     fn port_without_a_reserve_refuses_connections_beyond_its_limit() {
-        let mut slots = Slots::new(1, 0);
-        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(0)));
+        let mut slots = ConnectionSlotTable::new(1, 0);
+        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(0)));
         assert_eq!(slots.accept(LATER, ()), None);
         assert!(slots.release(0));
-        assert_eq!(slots.accept(LATER, ()), Some(Accepted::Client(1)));
+        assert_eq!(slots.accept(LATER, ()), Some(AcceptOutcome::Client(1)));
     }
 }

@@ -17,7 +17,7 @@ use tokio_rustls::{Accept, TlsAcceptor};
 pub(super) const HANDSHAKE: u8 = 22;
 
 /// The bytes of a connection. The handshake happens when the connection is first read or written, in the task of the connection.
-pub(super) enum Transport {
+pub(super) enum InboundTransport {
     /// Nothing has arrived yet.
     Unknown {
         stream: TcpStream,
@@ -31,10 +31,10 @@ pub(super) enum Transport {
     Failed,
 }
 
-/// The certificate chain that a client has shown in a TLS handshake, and the time. A connection without TLS never has it.
-pub(super) type Shown = OnceLock<(Vec<CertificateDer<'static>>, UnixTime)>;
+/// The certificate chain that a client presented in its TLS handshake, and the time. It is never set without TLS.
+pub(super) type ClientCertChain = OnceLock<(Vec<CertificateDer<'static>>, UnixTime)>;
 
-impl Transport {
+impl InboundTransport {
     /// Without `config`, the connection has no TLS.
     pub(super) fn new(stream: TcpStream, config: Option<Arc<ServerConfig>>) -> Self {
         match config {
@@ -44,7 +44,11 @@ impl Transport {
     }
 
     /// Waits until bytes can be exchanged.
-    pub(super) fn poll_ready(&mut self, context: &mut Context<'_>, shown: &Shown) -> Poll<io::Result<()>> {
+    pub(super) fn poll_ready(
+        &mut self,
+        context: &mut Context<'_>,
+        shown: &ClientCertChain,
+    ) -> Poll<io::Result<()>> {
         loop {
             match self {
                 Self::Plain(_) | Self::Tls(_) => return Poll::Ready(Ok(())),
@@ -97,7 +101,7 @@ impl Transport {
     }
 }
 
-impl AsyncRead for Transport {
+impl AsyncRead for InboundTransport {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -111,7 +115,7 @@ impl AsyncRead for Transport {
     }
 }
 
-impl AsyncWrite for Transport {
+impl AsyncWrite for InboundTransport {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),

@@ -1,4 +1,4 @@
-//! Lets a gRPC service answer with a body that it has encoded itself. A generated server would encode each message, for each client, and
+//! Lets a gRPC service respond with a body that it has encoded itself. A generated server would encode each message, for each client, and
 //! hand it to the connection as a whole.
 
 use std::sync::{Arc, Mutex};
@@ -10,11 +10,11 @@ use tonic::{Response, Status};
 pub const PREFIX_BYTES: usize = 5;
 
 /// The stream that a service returns to [`respond`].
-pub type Placeholder<M> = tokio_stream::Empty<Result<M, Status>>;
+pub type PlaceholderStream<M> = tokio_stream::Empty<Result<M, Status>>;
 
 /// The real body, in the extensions of a response.
 #[derive(Clone)]
-struct Replacement(Arc<Mutex<Body>>);
+struct PreEncodedBody(Arc<Mutex<Body>>);
 
 /// The bytes that precede an uncompressed message of this length.
 pub fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
@@ -23,17 +23,17 @@ pub fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
     [0, a, b, c, d]
 }
 
-/// The response for a service to return. [`connect`] puts the body in place of the placeholder.
+/// The response for a service to return. [`attach_body`] puts the body in place of the placeholder.
 pub fn respond<P>(placeholder: P, body: Body) -> Response<P> {
     let mut response = Response::new(placeholder);
-    let replacement = Replacement(Arc::new(Mutex::new(body)));
+    let replacement = PreEncodedBody(Arc::new(Mutex::new(body)));
     response.extensions_mut().insert(replacement);
     response
 }
 
 /// Gives a response of [`respond`] its body, after it has left the generated server.
-pub fn connect(mut response: http::Response<Body>) -> http::Response<Body> {
-    if let Some(Replacement(body)) = response.extensions_mut().remove()
+pub fn attach_body(mut response: http::Response<Body>) -> http::Response<Body> {
+    if let Some(PreEncodedBody(body)) = response.extensions_mut().remove()
         && let Ok(mut body) = body.lock()
     {
         std::mem::swap(response.body_mut(), &mut body);

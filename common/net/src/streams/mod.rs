@@ -1,15 +1,15 @@
 //! Responses that stream the log to clients: those of a replicator, those that a node relays, and those of the HTTP API.
 //!
-//! A response takes a [`Slot`], which bounds their number. Its task is started by [`Slot::spawn`], so that few such tasks are ready at a
-//! time, and writes to an [`Outlet`], so that a client that does not read holds one piece. Whatever else it holds has a share of a
-//! [budget](crate::budget). Responses at the end of the log take their operations from one [`Tail`].
+//! A response takes a [`StreamSlot`], which bounds their number. Its task is started by [`StreamSlot::spawn`], so that few such tasks are
+//! ready at a time, and writes to a [`PacedBodyWriter`], so that a client that does not read holds one piece. Whatever else it holds has a
+//! share of a [budget](crate::budget). Responses at the end of the log take their operations from one [`LogTailCache`].
 
 pub mod grpc;
-mod outlet;
+mod paced_body;
 mod slots;
 mod tail;
-mod writers;
+mod throttle;
 
-pub use outlet::{Outlet, PIECE_BYTES, PacedBody};
-pub use slots::{Full, Kind, Slot, Slots};
-pub use tail::{Tail, TailBatch, Tails};
+pub use paced_body::{PIECE_BYTES, PacedBody, PacedBodyWriter};
+pub use slots::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
+pub use tail::{LogTailCache, TailBatch, TailCachePool};

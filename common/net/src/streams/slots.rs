@@ -1,6 +1,6 @@
 //! Bounds the number of responses that stream the log.
 //!
-//! Each response needs a slot. Every [`Kind`] but [`Kind::Following`] has reserved slots, so that no number of watches keeps it out. The
+//! Each response needs a slot. Every [`StreamSlotKind`] but [`StreamSlotKind::Following`] has reserved slots, so that no number of watches keeps it out. The
 //! other slots are common to the kinds.
 
 use std::collections::BTreeMap;
@@ -13,15 +13,15 @@ use prometheus_client::metrics::gauge::Gauge;
 use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use thiserror::Error;
 
-use super::writers::Writers;
-use crate::budget::Client;
+use super::throttle::StreamTaskThrottle;
+use crate::budget::ClientFairnessKey;
 
 /// Common slots are on at most half of the connections of a port, so that watches do not keep out other clients.
 const CONNECTIONS_DIVISOR: usize = 2;
 
 /// The kind of response that a slot is taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum StreamSlotKind {
     /// A watch that does not end by itself.
     Following,
     /// A read, or a watch up to the current end of the log.
@@ -36,8 +36,8 @@ pub enum Kind {
 
 /// Why there is no slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum Full {
-    /// All slots for [`Kind::Results`] are taken.
+pub enum StreamLimitError {
+    /// All slots for [`StreamSlotKind::Results`] are taken.
     #[error("too many clients read results")]
     Results,
     /// All of this many common slots are taken.
@@ -52,18 +52,18 @@ pub enum Full {
 
 /// The slots of a process.
 #[derive(Debug)]
-pub struct Slots {
+pub struct StreamLimiter {
     common_max: u32,
     connections_max: usize,
-    taken: Mutex<Taken>,
-    writers: Writers,
+    taken: Mutex<StreamSlotUsage>,
+    throttle: StreamTaskThrottle,
     connected: Gauge,
     refused: Counter,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
-    reserved: BTreeMap<Kind, u32>,
+struct StreamSlotUsage {
+    reserved: BTreeMap<StreamSlotKind, u32>,
     common: u32,
     /// The number of common slots of each connection that has any.
     connections: BTreeMap<SocketAddr, u32>,
@@ -71,19 +71,19 @@ struct Taken {
 
 /// The slot of a response, until this is dropped.
 #[derive(Debug)]
-pub struct Slot {
-    of: Arc<Slots>,
-    pool: Pool,
-    client: Client,
+pub struct StreamSlot {
+    limiter: Arc<StreamLimiter>,
+    pool: StreamSlotPool,
+    client: ClientFairnessKey,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Pool {
-    Reserved(Kind),
+enum StreamSlotPool {
+    Reserved(StreamSlotKind),
     Common(Option<SocketAddr>),
 }
 
-impl Kind {
+impl StreamSlotKind {
     /// The kind of a watch.
     pub fn of_watch(request: &WatchRequest) -> Self {
         match (request.archiver, request.until_current) {
@@ -113,24 +113,26 @@ impl Kind {
     }
 }
 
-impl Slots {
+impl StreamLimiter {
     /// The number of slots that are reserved for watches and reads of operations.
-    pub const RESERVED: u32 = Kind::Finite.reserved() + Kind::Single.reserved() + Kind::Archiver.reserved();
+    pub const RESERVED: u32 = StreamSlotKind::Finite.reserved()
+        + StreamSlotKind::Single.reserved()
+        + StreamSlotKind::Archiver.reserved();
 
     /// A table with `common_max` slots beside those that are reserved.
     pub fn new(
         common_max: u32,
         port_connections_max: usize,
         connected: &Gauge,
-        refused: &Counter,
+        rejected: &Counter,
     ) -> Arc<Self> {
         Arc::new(Self {
             common_max,
             connections_max: (port_connections_max / CONNECTIONS_DIVISOR).max(1),
             taken: Mutex::default(),
-            writers: Writers::default(),
+            throttle: StreamTaskThrottle::default(),
             connected: connected.clone(),
-            refused: refused.clone(),
+            refused: rejected.clone(),
         })
     }
 
@@ -140,83 +142,91 @@ impl Slots {
     }
 
     /// Takes a slot for a response on the connection from `peer`: a reserved slot, or else a common slot. Without a `peer`, the limit on
-    /// connections does not apply. All slots that are taken in this way have the same `Client`.
-    pub fn take(self: &Arc<Self>, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Full> {
-        self.take_for(kind, peer, Client::default())
+    /// connections does not apply. All slots that are taken in this way have the same `ClientFairnessKey`.
+    pub fn take(
+        self: &Arc<Self>,
+        kind: StreamSlotKind,
+        peer: Option<SocketAddr>,
+    ) -> Result<Arc<StreamSlot>, StreamLimitError> {
+        self.take_for(kind, peer, ClientFairnessKey::default())
     }
 
     /// Like [`Self::take`], for a response that takes turns with those of other clients.
     pub fn take_for(
         self: &Arc<Self>,
-        kind: Kind,
+        kind: StreamSlotKind,
         peer: Option<SocketAddr>,
-        client: Client,
-    ) -> Result<Arc<Slot>, Full> {
+        client: ClientFairnessKey,
+    ) -> Result<Arc<StreamSlot>, StreamLimitError> {
         let pool = self.count(kind, peer).inspect_err(|_| {
             self.refused.inc();
         })?;
         self.connected.inc();
-        Ok(Arc::new(Slot {
-            of: Arc::clone(self),
+        Ok(Arc::new(StreamSlot {
+            limiter: Arc::clone(self),
             pool,
             client,
         }))
     }
 
     /// Counts one more slot as taken, and returns the pool that it comes from.
-    fn count(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Pool, Full> {
+    fn count(
+        &self,
+        kind: StreamSlotKind,
+        peer: Option<SocketAddr>,
+    ) -> Result<StreamSlotPool, StreamLimitError> {
         let mut taken = self.taken();
         let reserved = taken.reserved.entry(kind).or_default();
         if *reserved < kind.reserved() {
             *reserved += 1;
-            return Ok(Pool::Reserved(kind));
+            return Ok(StreamSlotPool::Reserved(kind));
         }
-        if kind == Kind::Results {
-            return Err(Full::Results);
+        if kind == StreamSlotKind::Results {
+            return Err(StreamLimitError::Results);
         }
         if taken.common >= self.common_max {
-            return Err(Full::Common(self.common_max));
+            return Err(StreamLimitError::Common(self.common_max));
         }
         if let Some(peer) = peer {
             let connections = &mut taken.connections;
             if connections.len() >= self.connections_max && !connections.contains_key(&peer) {
-                return Err(Full::Connections(connections.len()));
+                return Err(StreamLimitError::Connections(connections.len()));
             }
             *connections.entry(peer).or_default() += 1;
         }
         taken.common += 1;
-        Ok(Pool::Common(peer))
+        Ok(StreamSlotPool::Common(peer))
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+    fn taken(&self) -> MutexGuard<'_, StreamSlotUsage> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Slot {
+impl StreamSlot {
     /// The client of the response.
-    pub fn client(&self) -> Client {
+    pub fn client(&self) -> ClientFairnessKey {
         self.client
     }
 
     /// Whether it is one of the reserved slots.
     pub fn is_reserved(&self) -> bool {
-        matches!(self.pool, Pool::Reserved(_))
+        matches!(self.pool, StreamSlotPool::Reserved(_))
     }
 
     /// Starts a task that works for this response. Only a few tasks of all slots are ready at a time, so they delay no other task much.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.of.writers.spawn(task);
+        self.limiter.throttle.spawn(task);
     }
 }
 
-impl Drop for Slot {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
-        self.of.connected.dec();
-        let mut taken = self.of.taken();
+        self.limiter.connected.dec();
+        let mut taken = self.limiter.taken();
         match self.pool {
-            Pool::Reserved(kind) => *taken.reserved.entry(kind).or_default() -= 1,
-            Pool::Common(peer) => {
+            StreamSlotPool::Reserved(kind) => *taken.reserved.entry(kind).or_default() -= 1,
+            StreamSlotPool::Common(peer) => {
                 taken.common -= 1;
                 if let Some(Entry::Occupied(mut slots)) = peer.map(|peer| taken.connections.entry(peer)) {
                     *slots.get_mut() -= 1;
@@ -233,8 +243,8 @@ impl Drop for Slot {
 mod tests {
     use super::*;
 
-    fn slots(common_max: u32, port_connections_max: usize) -> Arc<Slots> {
-        Slots::new(
+    fn slots(common_max: u32, port_connections_max: usize) -> Arc<StreamLimiter> {
+        StreamLimiter::new(
             common_max,
             port_connections_max,
             &Gauge::default(),
@@ -246,13 +256,20 @@ mod tests {
     fn watches_take_half_of_the_connections_and_no_reserved_slot() {
         let slots = slots(4_096, 4);
         let take = |kind, port| slots.take(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
-        let first = take(Kind::Following, 1).unwrap();
-        let _second = take(Kind::Following, 2).unwrap();
-        assert_eq!(take(Kind::Following, 3).unwrap_err(), Full::Connections(2));
+        let first = take(StreamSlotKind::Following, 1).unwrap();
+        let _second = take(StreamSlotKind::Following, 2).unwrap();
+        assert_eq!(
+            take(StreamSlotKind::Following, 3).unwrap_err(),
+            StreamLimitError::Connections(2)
+        );
         drop(first);
-        let watches: Vec<_> = std::iter::from_fn(|| take(Kind::Following, 3).ok()).collect();
+        let watches: Vec<_> = std::iter::from_fn(|| take(StreamSlotKind::Following, 3).ok()).collect();
         assert_eq!(watches.len() + 1, 4_096);
-        for kind in [Kind::Finite, Kind::Single, Kind::Archiver] {
+        for kind in [
+            StreamSlotKind::Finite,
+            StreamSlotKind::Single,
+            StreamSlotKind::Archiver,
+        ] {
             let others: Vec<_> = std::iter::from_fn(|| take(kind, 4).ok()).collect();
             assert_eq!(others.len(), kind.reserved() as usize);
         }
@@ -262,12 +279,12 @@ mod tests {
     fn a_connection_counts_until_its_last_watch_has_ended() {
         let slots = slots(100, 4);
         let take = |kind, port| slots.take(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
-        let mut watches = Vec::from([1, 2, 2].map(|port| take(Kind::Following, port).unwrap()));
-        assert!(take(Kind::Finite, 3).is_ok());
+        let mut watches = Vec::from([1, 2, 2].map(|port| take(StreamSlotKind::Following, port).unwrap()));
+        assert!(take(StreamSlotKind::Finite, 3).is_ok());
         for _ in 0..2 {
-            assert!(take(Kind::Following, 3).is_err());
+            assert!(take(StreamSlotKind::Following, 3).is_err());
             watches.pop();
         }
-        assert!(take(Kind::Following, 3).is_ok());
+        assert!(take(StreamSlotKind::Following, 3).is_ok());
     }
 }

@@ -20,52 +20,52 @@ pub trait TailBatch {
     /// The memory that it uses.
     fn bytes(&self) -> usize;
 
-    /// The last erasure that its operations are known to obey.
+    /// The last erasure that is known to be applied to its operations.
     fn last_erasure(&self) -> u64;
 }
 
 /// The memory of all tails.
 #[derive(Debug)]
-pub struct Tails<B> {
+pub struct TailCachePool<B> {
     bytes_max: usize,
     last_id: AtomicU64,
-    kept: Mutex<Kept<B>>,
+    cached: Mutex<CachedTailBatches<B>>,
 }
 
 /// The ID of a tail, and the last index that a batch covers.
-type Key = (u64, u64);
+type TailCacheKey = (u64, u64);
 
 #[derive(Debug)]
-struct Kept<B> {
+struct CachedTailBatches<B> {
     /// Each batch with the index after which it begins.
-    batches: BTreeMap<Key, (u64, Arc<B>)>,
+    batches: BTreeMap<TailCacheKey, (u64, Arc<B>)>,
     /// The oldest first. Some may be gone.
-    order: VecDeque<Key>,
+    order: VecDeque<TailCacheKey>,
     bytes: usize,
 }
 
-/// The batches for responses that want the same bytes. They go when this is dropped.
+/// Caches the batches for responses that need the same bytes. They are evicted when this is dropped.
 ///
 /// The HTTP API has a tail for each shared watch, whose responses have the same filter and format. The replicator has one tail with hashes
 /// and one without. Both have all operations, and each response applies its filter afterwards.
 #[derive(Debug)]
-pub struct Tail<B: TailBatch> {
-    of: Arc<Tails<B>>,
+pub struct LogTailCache<B: TailBatch> {
+    pool: Arc<TailCachePool<B>>,
     id: u64,
     is_reading: AtomicBool,
-    /// All batches obey the erasures up to this index. It changes only under the lock of the batches.
+    /// The erasures up to this index are applied to all batches. It changes only under the lock of the batches.
     last_erasure: AtomicU64,
-    /// Wakes all who wait for the response that reads. A lock would hand itself to them one by one.
+    /// Wakes all responses that wait for the read in progress. A lock would wake them one by one.
     has_read: Notify,
 }
 
-/// Ends the reading of a response, even if it is cancelled.
-struct Reading<'a, B: TailBatch>(&'a Tail<B>);
+/// Marks the end of a response's read when dropped, even if the read is cancelled.
+struct TailReadGuard<'a, B: TailBatch>(&'a LogTailCache<B>);
 
-impl<B: TailBatch> Tails<B> {
+impl<B: TailBatch> TailCachePool<B> {
     /// `bytes_max` has to leave enough of the batches' budget for reading another.
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        let kept = Kept {
+        let kept = CachedTailBatches {
             batches: BTreeMap::new(),
             order: VecDeque::new(),
             bytes: 0,
@@ -73,14 +73,14 @@ impl<B: TailBatch> Tails<B> {
         Arc::new(Self {
             bytes_max,
             last_id: AtomicU64::new(0),
-            kept: Mutex::new(kept),
+            cached: Mutex::new(kept),
         })
     }
 
     /// A tail without batches.
-    pub fn open(self: &Arc<Self>) -> Arc<Tail<B>> {
-        Arc::new(Tail {
-            of: Arc::clone(self),
+    pub fn open(self: &Arc<Self>) -> Arc<LogTailCache<B>> {
+        Arc::new(LogTailCache {
+            pool: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
             is_reading: AtomicBool::new(false),
             last_erasure: AtomicU64::new(0),
@@ -88,26 +88,26 @@ impl<B: TailBatch> Tails<B> {
         })
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept<B>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self) -> MutexGuard<'_, CachedTailBatches<B>> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<B: TailBatch> Kept<B> {
+impl<B: TailBatch> CachedTailBatches<B> {
     fn remove_tail(&mut self, id: u64) {
         let own = self.batches.extract_if((id, 0)..=(id, u64::MAX), |_, _| true);
         self.bytes -= own.map(|(_, (_, batch))| batch.bytes()).sum::<usize>();
     }
 
-    fn remove(&mut self, key: Key) {
+    fn remove(&mut self, key: TailCacheKey) {
         self.bytes -= self.batches.remove(&key).map_or(0, |(_, batch)| batch.bytes());
     }
 }
 
-impl<B: TailBatch> Tail<B> {
+impl<B: TailBatch> LogTailCache<B> {
     /// A batch that covers the index `after + 1`. It may begin earlier, so the caller has to skip the operations up to `after`.
     pub fn find(&self, after: u64) -> Option<Arc<B>> {
-        let kept = self.of.kept();
+        let kept = self.pool.cached();
         let later = (self.id, after.checked_add(1)?)..=(self.id, u64::MAX);
         let (_, (begins_after, batch)) = kept.batches.range(later).next()?;
         (*begins_after <= after).then(|| Arc::clone(batch))
@@ -126,7 +126,7 @@ impl<B: TailBatch> Tail<B> {
                 return Ok(batch);
             }
             if !self.is_reading.swap(true, Ordering::AcqRel) {
-                let _reading = Reading(self);
+                let _reading = TailReadGuard(self);
                 // Boxed, so that the task of every response is not as large as this rare step.
                 let batch = Box::pin(read()).await?;
                 self.push(after, Arc::clone(&batch));
@@ -142,9 +142,9 @@ impl<B: TailBatch> Tail<B> {
     }
 
     /// Drops all batches if this erasure is new.
-    pub fn obey(&self, erasure: u64) {
+    pub fn apply_erasure(&self, erasure: u64) {
         if erasure > self.last_erasure() {
-            let mut kept = self.of.kept();
+            let mut kept = self.pool.cached();
             kept.remove_tail(self.id);
             self.last_erasure.fetch_max(erasure, Ordering::AcqRel);
         }
@@ -152,7 +152,7 @@ impl<B: TailBatch> Tail<B> {
 
     /// Adds a batch that begins after the index `after`, unless it was read before an erasure.
     pub fn push(&self, after: u64, batch: Arc<B>) {
-        let mut kept = self.of.kept();
+        let mut kept = self.pool.cached();
         if batch.last_erasure() < self.last_erasure() {
             return;
         }
@@ -161,7 +161,7 @@ impl<B: TailBatch> Tail<B> {
         kept.bytes += batch.bytes();
         kept.batches.insert(key, (after, batch));
         kept.order.push_back(key);
-        while (kept.bytes > self.of.bytes_max || kept.order.len() > BATCHES_MAX)
+        while (kept.bytes > self.pool.bytes_max || kept.order.len() > BATCHES_MAX)
             && let Some(oldest) = kept.order.pop_front()
         {
             kept.remove(oldest);
@@ -169,13 +169,13 @@ impl<B: TailBatch> Tail<B> {
     }
 }
 
-impl<B: TailBatch> Drop for Tail<B> {
+impl<B: TailBatch> Drop for LogTailCache<B> {
     fn drop(&mut self) {
-        self.of.kept().remove_tail(self.id);
+        self.pool.cached().remove_tail(self.id);
     }
 }
 
-impl<B: TailBatch> Drop for Reading<'_, B> {
+impl<B: TailBatch> Drop for TailReadGuard<'_, B> {
     fn drop(&mut self) {
         self.0.is_reading.store(false, Ordering::Release);
         self.0.has_read.notify_waiters();
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn tails_keep_their_latest_batches_within_one_limit() {
-        let tails = Tails::new(3);
+        let tails = TailCachePool::new(3);
         let one = tails.open();
         let other = tails.open();
         for (after, through) in [(0, 2_u64), (2, 4), (6, 8)] {
@@ -217,13 +217,13 @@ mod tests {
         let found = [1, 2, 3, 4, 7, 8, u64::MAX].map(|after| one.find(after).map(|batch| *batch));
         assert_eq!(found, [None, Some(4), Some(4), None, Some(8), None, None]);
         drop(one);
-        assert_eq!(tails.kept().bytes, 1);
+        assert_eq!(tails.cached().bytes, 1);
         assert_eq!(other.find(3), Some(Arc::new(9)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_response_reads_for_all_and_another_goes_on_if_it_leaves() {
-        let tail = Tails::new(3).open();
+        let tail = TailCachePool::new(3).open();
         let reads = AtomicU64::new(0);
         let second = Duration::from_secs(1);
         let get = |after| {

@@ -13,7 +13,7 @@ use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::Limits;
 use raftlog_history::{Executions, Kept, LogConfig, fork};
-use raftlog_net::listener::{self, Connections};
+use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_storage::retain_all::{RetainAll, Warning};
@@ -91,7 +91,7 @@ pub(super) async fn run(
     logging.lines().register(&mut registry);
     process::register(&mut registry);
     raftlog_trace::register(&mut registry);
-    let connections = Connections::new(connections_max);
+    let connections = ConnectionLimiter::new(connections_max);
     connections.register(&mut registry);
     guard.register(&mut registry);
     tokio::spawn(guard.clone().watch_files());

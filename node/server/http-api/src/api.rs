@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
 use raftlog_access::AccessGuard;
-use raftlog_net::listener::{Caller, Channel};
+use raftlog_net::listener::{CallerConnection, ConnectionSecurity};
 use raftlog_proto::reason;
 use tower::ServiceExt as _;
 
@@ -132,8 +132,8 @@ impl Api {
     }
 
     async fn route(&self, request: Request, is_from_page: bool) -> Result<Response, Problem> {
-        let caller = Caller::of(request.extensions());
-        if caller.is_none_or(|caller| caller.channel() == Channel::Plaintext) {
+        let caller = CallerConnection::of(request.extensions());
+        if caller.is_none_or(|caller| caller.channel() == ConnectionSecurity::Plaintext) {
             self.settings().check_host(&request)?;
         }
         if is_from_page && let Some(response) = pages::preflight(&request) {

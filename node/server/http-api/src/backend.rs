@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use raftlog_access::{CallerIdentity, PrefixAccessLimits, ReadVisibility};
-use raftlog_net::budget::{self, Share};
-use raftlog_net::streams::{Kind, Slot};
+use raftlog_net::budget::{self, MemoryBudgetShare};
+use raftlog_net::streams::{StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::{self, consumer_answer, consumer_call};
 use tonic::Status;
 use tonic::body::Body;
@@ -34,7 +34,7 @@ pub trait Backend: Send + Sync {
         client: Client<'_>,
         request: consumer_call::Request,
         timeout: Duration,
-    ) -> Result<(consumer_answer::Response, Share), Status>;
+    ) -> Result<(consumer_answer::Response, MemoryBudgetShare), Status>;
 
     /// Erases operations, as `Erase` does.
     async fn erase(
@@ -80,15 +80,15 @@ pub trait Replicator: Send + Sync {
     /// Takes one of the node's slots for watches and reads, for the connection from `address`.
     fn slot(
         &self,
-        kind: Kind,
+        kind: StreamSlotKind,
         address: Option<SocketAddr>,
-        client: budget::Client,
-    ) -> Result<Arc<Slot>, Status>;
+        client: budget::ClientFairnessKey,
+    ) -> Result<Arc<StreamSlot>, Status>;
 
     /// The body of the gRPC response to `Read`.
     async fn read(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status>;
@@ -96,7 +96,7 @@ pub trait Replicator: Send + Sync {
     /// The body of the gRPC response to `Watch`.
     async fn watch(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status>;
@@ -104,7 +104,7 @@ pub trait Replicator: Send + Sync {
     /// The body of the gRPC response to `ListSubjects`.
     async fn list_subjects(
         &self,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         sight: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status>;

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use raftlog_net::budget::Budget;
+use raftlog_net::budget::MemoryBudget;
 use raftlog_proto::reason;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -29,7 +29,7 @@ pub(crate) async fn receive(
     headers: &HeaderMap,
     body: Body,
     max: usize,
-    budget: &Arc<Budget>,
+    budget: &Arc<MemoryBudget>,
 ) -> Result<Bytes, Problem> {
     check_encoding(headers)?;
     if body.size_hint().lower() > max as u64 {
@@ -46,7 +46,7 @@ pub(crate) async fn receive(
     })
 }
 
-async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Bytes, Problem> {
+async fn collect(mut body: Body, max: usize, budget: &Arc<MemoryBudget>) -> Result<Bytes, Problem> {
     let mut bytes = Vec::new();
     let mut share = budget.share();
     let mut patient_until = Instant::now() + PATIENCE;

@@ -6,7 +6,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use raftlog_net::budget::Budget;
+use raftlog_net::budget::MemoryBudget;
 
 /// Label `code`: the HTTP status.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -30,7 +30,7 @@ raftlog_metrics::declare! {
 
 impl Metrics {
     /// A budget of `max` bytes that these metrics show.
-    pub(crate) fn budget(&self, max: usize) -> Arc<Budget> {
-        Budget::new(max, &self.buffered, &self.evicted)
+    pub(crate) fn budget(&self, max: usize) -> Arc<MemoryBudget> {
+        MemoryBudget::new(max, &self.buffered, &self.evicted)
     }
 }

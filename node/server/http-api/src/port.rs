@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use raftlog_net::listener::{BoundedListener, Connection};
+use raftlog_net::listener::{BoundedListener, InboundConnection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,7 @@ impl Api {
     pub async fn serve(
         self,
         listener: BoundedListener,
-        http2: mpsc::Sender<Connection>,
+        http2: mpsc::Sender<InboundConnection>,
         drain: CancellationToken,
     ) {
         let mut listener = listener.with_http1();
@@ -59,7 +59,7 @@ impl Api {
         closed.recv().await;
     }
 
-    async fn serve_http1(self, mut connection: Connection, drain: CancellationToken) {
+    async fn serve_http1(self, mut connection: InboundConnection, drain: CancellationToken) {
         // A response that follows the log may write nothing for hours, so only probes notice a client that has vanished.
         connection.probe_when_idle();
         let caller = connection.connect_info();
@@ -105,7 +105,7 @@ impl Api {
     }
 }
 
-async fn linger(mut connection: Connection) {
+async fn linger(mut connection: InboundConnection) {
     // Either fails if the client has gone.
     let _ = connection.shutdown().await;
     let _ = tokio::io::copy(&mut connection.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use raftlog_access::{AccessGuard, AccessPermit};
-use raftlog_net::budget::Budget;
-use raftlog_net::listener::Caller;
+use raftlog_net::budget::MemoryBudget;
+use raftlog_net::listener::CallerConnection;
 
 use crate::backend::{Backend, Replicator};
 use crate::body;
@@ -29,10 +29,10 @@ pub(crate) struct Shared {
     pub(crate) backend: Box<dyn Backend>,
     guard: AccessGuard,
     /// The budget for the bodies of requests that are still arriving.
-    pub(crate) arriving: Arc<Budget>,
+    pub(crate) arriving: Arc<MemoryBudget>,
     pub(crate) budgets: Budgets,
     /// Requests about consumers have their own budgets, so that slow workers hold up no writer.
-    pub(crate) consumers_arriving: Arc<Budget>,
+    pub(crate) consumers_arriving: Arc<MemoryBudget>,
     pub(crate) consumers_budgets: Budgets,
     pub(crate) metrics: Metrics,
 }
@@ -40,9 +40,9 @@ pub(crate) struct Shared {
 /// The budgets for operations and results on their way to clients. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Budgets {
-    pub(crate) short: Arc<Budget>,
-    pub(crate) short_pages: Arc<Budget>,
-    pub(crate) long: Arc<Budget>,
+    pub(crate) short: Arc<MemoryBudget>,
+    pub(crate) short_pages: Arc<MemoryBudget>,
+    pub(crate) long: Arc<MemoryBudget>,
 }
 
 impl Budgets {
@@ -77,5 +77,5 @@ impl Shared {
 
 /// The address of the connection of a request.
 pub(crate) fn address(request: &Parts) -> Option<SocketAddr> {
-    Caller::of(&request.extensions).and_then(Caller::address)
+    CallerConnection::of(&request.extensions).and_then(CallerConnection::address)
 }

@@ -1,6 +1,6 @@
 //! Keeps clients from taking the connections that are reserved for nodes.
 
-use raftlog_net::listener::Caller;
+use raftlog_net::listener::CallerConnection;
 use raftlog_proto::{error, reason};
 use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Extensions, Status};
@@ -9,8 +9,8 @@ use crate::grpc::forward;
 
 /// Refuses clients for whom the port has no connections left.
 pub(crate) fn admit_connection(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
-    match Caller::of(extensions) {
-        Some(caller) if forward::is_from_node(headers) => caller.identify(),
+    match CallerConnection::of(extensions) {
+        Some(caller) if forward::is_from_node(headers) => caller.mark_internal(),
         Some(caller) if !caller.admit() => {
             let message = "this node has too many connections; call another node, or close connections that are not needed";
             return Err(error::status(

@@ -11,7 +11,7 @@ use futures::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use prost::Message;
-use raftlog_net::budget::{Budget, Share};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -55,7 +55,7 @@ pub(crate) enum ShortCheck {
 }
 
 /// Memory for a message, until this is dropped.
-pub(crate) struct Credit(Share);
+pub(crate) struct Credit(MemoryBudgetShare);
 
 impl Credit {
     /// Waits for something that depends on the client. Fails if that takes long, and others need the memory.
@@ -111,7 +111,11 @@ impl Messages {
     }
 
     /// Waits for the single message of a request, and returns it as a body that keeps the credit until it is read.
-    pub(crate) async fn into_body(mut self, budget: &Arc<Budget>, check: ShortCheck) -> Result<Body, Status> {
+    pub(crate) async fn into_body(
+        mut self,
+        budget: &Arc<MemoryBudget>,
+        check: ShortCheck,
+    ) -> Result<Body, Status> {
         let is_short = match check {
             ShortCheck::Short => true,
             ShortCheck::NotShort => false,
@@ -142,7 +146,7 @@ impl Messages {
     }
 
     /// The only message without its prefix and compression, for a caller that checks it before it decodes it.
-    pub(crate) async fn only(mut self, budget: &Arc<Budget>) -> Result<Bytes, Status> {
+    pub(crate) async fn only(mut self, budget: &Arc<MemoryBudget>) -> Result<Bytes, Status> {
         if let Some(short) = self.short().await? {
             return Ok(short);
         }
@@ -192,8 +196,8 @@ impl Messages {
     /// The next message with its prefix. It is incomplete if it is too long or the request ends early, which its decoder reports.
     async fn next_encoded(
         &mut self,
-        short: &Arc<Budget>,
-        long: &Arc<Budget>,
+        short: &Arc<MemoryBudget>,
+        long: &Arc<MemoryBudget>,
     ) -> Result<Option<(Bytes, Credit)>, Status> {
         while self.rest.len() < PREFIX_BYTES {
             let begun = std::mem::take(&mut self.rest);
@@ -218,7 +222,7 @@ impl Messages {
         Ok(Some((message, credit)))
     }
 
-    async fn credit(&mut self, budget: &Arc<Budget>, bytes: usize) -> Result<Credit, Status> {
+    async fn credit(&mut self, budget: &Arc<MemoryBudget>, bytes: usize) -> Result<Credit, Status> {
         let mut share = budget.share();
         if !share.try_grow(bytes) {
             if budget.waiting() >= WAITING_MAX {
@@ -320,9 +324,9 @@ mod tests {
 
     const WHOLE: &[u8] = b"\0\0\0\0\x05\x0a\x03xxx";
 
-    fn budget(bytes: usize) -> Arc<Budget> {
+    fn budget(bytes: usize) -> Arc<MemoryBudget> {
         let metrics = Metrics::default();
-        Budget::new(bytes, &metrics.arriving_bytes, &metrics.arriving_evictions)
+        MemoryBudget::new(bytes, &metrics.arriving_bytes, &metrics.arriving_evictions)
     }
 
     fn budgets() -> StreamBudgets {

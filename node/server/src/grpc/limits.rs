@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_net::budget::Budget;
+use raftlog_net::budget::MemoryBudget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::telemetry::metrics::{Level, Metrics};
@@ -23,7 +23,7 @@ const ARRIVING_LONG_BYTES_MAX: usize = 16 << 20;
 /// The byte budgets of requests. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
-    pub(crate) arriving_call_bytes: Arc<Budget>,
+    pub(crate) arriving_call_bytes: Arc<MemoryBudget>,
     pub(crate) arriving_streams: StreamBudgets,
     free: Arc<Semaphore>,
     free_for_streams: Arc<Semaphore>,
@@ -33,8 +33,8 @@ pub(crate) struct Limits {
 /// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not hold up all streams.
 #[derive(Debug, Clone)]
 pub(crate) struct StreamBudgets {
-    pub(crate) short: Arc<Budget>,
-    pub(crate) long: Arc<Budget>,
+    pub(crate) short: Arc<MemoryBudget>,
+    pub(crate) long: Arc<MemoryBudget>,
 }
 
 /// Capacity that is reserved until this is dropped.
@@ -46,7 +46,7 @@ pub(crate) struct Reservation {
 
 impl Limits {
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let arriving = |max| Budget::new(max, &metrics.arriving_bytes, &metrics.arriving_evictions);
+        let arriving = |max| MemoryBudget::new(max, &metrics.arriving_bytes, &metrics.arriving_evictions);
         Self {
             arriving_call_bytes: arriving(ARRIVING_CALL_BYTES_MAX),
             arriving_streams: StreamBudgets {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog_access::{CallerIdentity, PrefixAccessLimits};
 use raftlog_application::attributes::Submitter;
-use raftlog_net::listener::Caller;
+use raftlog_net::listener::CallerConnection;
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::MemberId;
 use tokio::time::Instant;
@@ -68,7 +68,7 @@ impl Origin {
             identity,
             submitter,
             time: deadline::of(request.metadata()).map(|timeout| (Instant::now(), timeout)),
-            from: Caller::of(request.extensions()).and_then(Caller::address),
+            from: CallerConnection::of(request.extensions()).and_then(CallerConnection::address),
         })
     }
 

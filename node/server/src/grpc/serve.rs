@@ -89,8 +89,8 @@ pub(crate) async fn serve(
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let cluster = ClusterServer::new(services.cluster.clone()).accept_compressed(Gzip);
         router
-            .add_service(InterceptedService::new(raft, listener::identify))
-            .add_service(InterceptedService::new(cluster, listener::manage))
+            .add_service(InterceptedService::new(raft, listener::mark_internal))
+            .add_service(InterceptedService::new(cluster, listener::mark_management))
     };
     match peers {
         None => port.run(for_peers(router), api, clients).await,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::{Ping, PingPong};
-use raftlog_net::listener::Connection;
+use raftlog_net::listener::InboundConnection;
 use raftlog_proto::http2::{CANCELLED_CALLS_MAX, PING_ANSWER_MAX, REMEMBERED_RESETS_MAX, STRAY_FRAMES_MAX};
 use raftlog_replicate_log::relayed::PULLS_MAX;
 use tokio::sync::mpsc;
@@ -50,7 +50,7 @@ const BURST: usize = 64;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. `service` has to be ready at any time.
 pub(crate) async fn serve<S>(
-    mut connections: impl Stream<Item = Connection> + Unpin,
+    mut connections: impl Stream<Item = InboundConnection> + Unpin,
     service: S,
     pool: &Pool,
     drain: &CancellationToken,
@@ -74,7 +74,7 @@ pub(crate) async fn serve<S>(
     closed.recv().await;
 }
 
-async fn serve_connection<S>(socket: Connection, mut service: S, pool: Pool, drain: CancellationToken)
+async fn serve_connection<S>(socket: InboundConnection, mut service: S, pool: Pool, drain: CancellationToken)
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S::Future: Send + 'static,
@@ -134,7 +134,7 @@ where
                 if !is_client_there {
                     return Poll::Ready(());
                 }
-            } else if !windows.adjust(&mut connection, caller.is_identified()) {
+            } else if !windows.adjust(&mut connection, caller.is_internal()) {
                 return Poll::Pending;
             }
         }

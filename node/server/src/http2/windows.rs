@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use raftlog_net::listener::Connection;
+use raftlog_net::listener::InboundConnection;
 
 use super::{Demand, NARROW_BYTES};
 use crate::peers::connect::STREAM_WINDOW_BYTES;
@@ -117,7 +117,7 @@ impl Windows {
     /// Gives h2 the windows that the connection should have. Returns whether it has to be polled for that.
     pub(super) fn adjust(
         &mut self,
-        connection: &mut h2::server::Connection<Connection, Bytes>,
+        connection: &mut h2::server::Connection<InboundConnection, Bytes>,
         is_member: bool,
     ) -> bool {
         let (stream, whole) = self.wanted(is_member);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use raftlog_net::names::{Connection, Names, Socket};
+use raftlog_net::dns::{AsyncSocket, DialedChannel, DnsCache};
 use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
@@ -60,7 +60,7 @@ impl Dialer {
     }
 
     /// Like [`Dialer::connect`], and tells whether the name could not be resolved.
-    pub(crate) async fn open(&self, address: &str, timeout: Duration) -> anyhow::Result<Connection> {
+    pub(crate) async fn open(&self, address: &str, timeout: Duration) -> anyhow::Result<DialedChannel> {
         open(address, self.security.current().to_members().cloned(), timeout).await
     }
 
@@ -80,7 +80,7 @@ impl Dialer {
         url: &str,
         requires: bool,
         timeout: Duration,
-    ) -> anyhow::Result<Connection> {
+    ) -> anyhow::Result<DialedChannel> {
         let (address, tls) = self.to_replicator(url, requires)?;
         open(address, tls, timeout).await
     }
@@ -91,9 +91,9 @@ impl Dialer {
         replicator: &str,
         requires: bool,
         timeout: Duration,
-    ) -> anyhow::Result<Box<dyn Socket>> {
+    ) -> anyhow::Result<Box<dyn AsyncSocket>> {
         let (address, tls) = self.to_replicator(replicator, requires)?;
-        let socket = Names::of_process()
+        let socket = DnsCache::of_process()
             .connect_socket(&url(address), tls, timeout)
             .await;
         socket.map_err(|error| anyhow!(root_cause(&*error)))
@@ -112,13 +112,13 @@ impl Dialer {
 /// A connection to a member at `HOST:PORT` that opens on first use, and again whenever it broke.
 pub(crate) fn connect_lazy(address: &str, tls: &Settings, timeout: Duration) -> anyhow::Result<Channel> {
     let tls = tls.to_members().cloned();
-    let channel = Names::of_process().connect_lazy(&url(address), tls, timeout, settings(timeout));
+    let channel = DnsCache::of_process().connect_lazy(&url(address), tls, timeout, settings(timeout));
     channel.map_err(|error| anyhow!(root_cause(&error)))
 }
 
-async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> anyhow::Result<Connection> {
+async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> anyhow::Result<DialedChannel> {
     let url = url(address);
-    let connecting = Names::of_process().connect(&url, tls, timeout, settings(timeout));
+    let connecting = DnsCache::of_process().connect(&url, tls, timeout, settings(timeout));
     match tokio::time::timeout(timeout, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(error)) => Err(anyhow!(with_hidden_socket_hint(root_cause(&error), &url))),

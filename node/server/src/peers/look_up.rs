@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use raftlog_net::names::{Names, name_in};
+use raftlog_net::dns::{DnsCache, name_in};
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{Configuration, Member};
 use tokio::task::JoinSet;
@@ -88,7 +88,7 @@ async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &A
 }
 
 async fn look_up(host: &str) -> anyhow::Result<()> {
-    match Names::of_process().resolve(host, ANSWER_MAX).await {
+    match DnsCache::of_process().resolve(host, ANSWER_MAX).await {
         Ok(resolved) => match resolved.failure {
             None => Ok(()),
             Some(why) => {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use raftlog_net::home::Home;
-use raftlog_net::names::Connection;
+use raftlog_net::dns::DialedChannel;
+use raftlog_net::home::HomeClusterName;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
 use raftlog_raft::membership::{Configuration, Member};
@@ -53,7 +53,7 @@ async fn find_first(
     member: &Member,
     candidates: Vec<String>,
     timeout: Duration,
-) -> anyhow::Result<(Connection, String)> {
+) -> anyhow::Result<(DialedChannel, String)> {
     let mut attempts = JoinSet::new();
     let mut delay = Duration::ZERO;
     for address in candidates {
@@ -86,7 +86,7 @@ async fn find(
     member: &Member,
     address: &str,
     timeout: Duration,
-) -> anyhow::Result<Connection> {
+) -> anyhow::Result<DialedChannel> {
     let connection = dialer.open(address, timeout).await?;
     let found = status_within(connection.channel.clone(), timeout).await?;
     check(&found, &core.published(), member, address)?;
@@ -121,8 +121,8 @@ fn judge(
     let address = &announced.peer_address;
     // A copy that runs an earlier version does not stop by itself.
     let itself = own.configuration.member(own.member_id);
-    if let Some(home) = itself.and_then(|itself| Home::of_address(&itself.peer_address))
-        && let Some(other) = Home::of_address(address).filter(|other| *other != home)
+    if let Some(home) = itself.and_then(|itself| HomeClusterName::of_address(&itself.peer_address))
+        && let Some(other) = HomeClusterName::of_address(address).filter(|other| *other != home)
     {
         bail!("RaftCluster {other} is a copy of {home}: follow docs/operating/copies.md");
     }

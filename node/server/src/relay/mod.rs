@@ -17,9 +17,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use raftlog_access::{AccessGuard, ReadVisibility};
-use raftlog_net::budget::{Budget, Client};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudget};
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
-use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
+use raftlog_net::streams::{PacedBodyWriter, StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::{GetLogStatusRequest, GetLogStatusResponse};
 use raftlog_proto::{error, reason};
 use raftlog_replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
@@ -38,7 +38,7 @@ use upstream::{Lane, ResponseBody};
 /// Slots for calls of any kind.
 const COMMON_SLOTS: u32 = 4_096;
 /// The number of all slots.
-pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + Slots::RESERVED;
+pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + StreamLimiter::RESERVED;
 /// This many calls at a time use [`Lane::Wide`].
 const WIDE_MAX: usize = 64;
 /// The budget only measures the buffered bytes. It is larger than the flow control windows of all calls together, which are the real limit.
@@ -59,9 +59,9 @@ raftlog_metrics::declare! {
 #[derive(Clone)]
 pub(crate) struct Relay {
     upstream: Upstream,
-    slots: Arc<Slots>,
+    slots: Arc<StreamLimiter>,
     wide: Arc<Semaphore>,
-    budget: Arc<Budget>,
+    budget: Arc<MemoryBudget>,
     metrics: Metrics,
     core: Handle,
     guard: AccessGuard,
@@ -80,14 +80,14 @@ impl Relay {
         let metrics = Metrics::default();
         Self {
             upstream,
-            slots: Slots::new(
+            slots: StreamLimiter::new(
                 COMMON_SLOTS,
                 connections_max,
                 &metrics.connected,
                 &metrics.refused,
             ),
             wide: Arc::new(Semaphore::new(WIDE_MAX)),
-            budget: Budget::new(BUDGET_BYTES, &metrics.buffered, &Counter::default()),
+            budget: MemoryBudget::new(BUDGET_BYTES, &metrics.buffered, &Counter::default()),
             metrics,
             core,
             guard,
@@ -102,14 +102,14 @@ impl Relay {
     /// Takes a slot for a response on the connection from `address`.
     pub(crate) fn slot(
         &self,
-        kind: Kind,
+        kind: StreamSlotKind,
         address: Option<SocketAddr>,
-        client: Client,
-    ) -> Result<Arc<Slot>, Status> {
+        client: ClientFairnessKey,
+    ) -> Result<Arc<StreamSlot>, Status> {
         self.slots.take_for(kind, address, client).map_err(|full| {
             let here = match full {
-                Full::Common(_) => " through this node",
-                Full::Results | Full::Connections(_) => "",
+                StreamLimitError::Common(_) => " through this node",
+                StreamLimitError::Results | StreamLimitError::Connections(_) => "",
             };
             let message = format!("{full}{here}; try again later, or ask another node or a replicator");
             error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
@@ -126,7 +126,7 @@ impl Relay {
             .call(
                 "GetLogStatus",
                 sight,
-                Client::default(),
+                ClientFairnessKey::default(),
                 Lane::Wide,
                 &request,
                 timeout,
@@ -151,7 +151,7 @@ impl Relay {
         &self,
         method: &str,
         sight: ReadVisibility,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
     ) -> Result<Body, Status> {
@@ -160,7 +160,7 @@ impl Relay {
         let answer = self
             .call(method, sight, slot.client(), lane, request, timeout)
             .await?;
-        let (outlet, body) = Outlet::open(Some(Arc::clone(slot)));
+        let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
         slot.spawn(Pump::new(outlet, &self.budget, wide).run(answer, async move {
             drain.cancelled().await;
@@ -173,7 +173,7 @@ impl Relay {
         &self,
         method: &str,
         sight: ReadVisibility,
-        client: Client,
+        client: ClientFairnessKey,
         lane: Lane,
         request: &impl Message,
         timeout: Option<&HeaderValue>,

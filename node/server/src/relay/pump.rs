@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use raftlog_net::budget::{Budget, Share};
-use raftlog_net::streams::Outlet;
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
+use raftlog_net::streams::PacedBodyWriter;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
@@ -15,17 +15,21 @@ use super::upstream::ResponseBody;
 
 /// A relayed call.
 pub(super) struct Pump {
-    outlet: Outlet,
+    outlet: PacedBodyWriter,
     /// Bytes that are not passed on yet.
     received: Vec<u8>,
-    share: Share,
-    budget: Arc<Budget>,
+    share: MemoryBudgetShare,
+    budget: Arc<MemoryBudget>,
     /// Present if the call has a wide window.
     _wide: Option<OwnedSemaphorePermit>,
 }
 
 impl Pump {
-    pub(super) fn new(outlet: Outlet, budget: &Arc<Budget>, wide: Option<OwnedSemaphorePermit>) -> Self {
+    pub(super) fn new(
+        outlet: PacedBodyWriter,
+        budget: &Arc<MemoryBudget>,
+        wide: Option<OwnedSemaphorePermit>,
+    ) -> Self {
         Self {
             outlet,
             received: Vec::new(),

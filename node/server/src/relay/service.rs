@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use raftlog_access::ReadAuthorizer;
-use raftlog_net::listener::Caller;
-use raftlog_net::streams::grpc::{Placeholder, connect, respond};
-use raftlog_net::streams::{Kind, Slot};
+use raftlog_net::listener::CallerConnection;
+use raftlog_net::streams::grpc::{PlaceholderStream, attach_body, respond};
+use raftlog_net::streams::{StreamSlot, StreamSlotKind};
 use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer, SERVICE_NAME};
 use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadRequest,
@@ -56,7 +56,7 @@ impl Service<http::Request<Body>> for RelayServer {
             return Box::pin(async move { Ok(refused.into_http()) });
         }
         let answering = self.0.call(request);
-        Box::pin(async move { answering.await.map(connect) })
+        Box::pin(async move { answering.await.map(attach_body) })
     }
 }
 
@@ -74,8 +74,8 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
 }
 
 impl Relay {
-    fn slot_of<M>(&self, kind: Kind, request: &Request<M>) -> Result<Arc<Slot>, Status> {
-        let address = Caller::of(request.extensions()).and_then(Caller::address);
+    fn slot_of<M>(&self, kind: StreamSlotKind, request: &Request<M>) -> Result<Arc<StreamSlot>, Status> {
+        let address = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         self.slot(
             kind,
             address,
@@ -90,14 +90,14 @@ fn timeout<M>(request: &Request<M>) -> Option<&http::HeaderValue> {
 
 #[tonic::async_trait]
 impl OperationLog for Relay {
-    type WatchStream = Placeholder<WatchResponse>;
-    type ReadStream = Placeholder<ReadResponse>;
+    type WatchStream = PlaceholderStream<WatchResponse>;
+    type ReadStream = PlaceholderStream<ReadResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let watch = request.get_ref();
         let sight =
             ReadAuthorizer::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
-        let slot = self.slot_of(Kind::of_watch(watch), &request)?;
+        let slot = self.slot_of(StreamSlotKind::of_watch(watch), &request)?;
         let body = self
             .stream("Watch", sight, &slot, watch, timeout(&request))
             .await?;
@@ -107,7 +107,7 @@ impl OperationLog for Relay {
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let reader = ReadAuthorizer::of(request.extensions());
         let sight = reader.check_read(request.get_mut())?;
-        let slot = self.slot_of(Kind::of_read(request.get_ref()), &request)?;
+        let slot = self.slot_of(StreamSlotKind::of_read(request.get_ref()), &request)?;
         let body = self
             .stream("Read", sight, &slot, request.get_ref(), timeout(&request))
             .await
@@ -120,7 +120,7 @@ impl OperationLog for Relay {
         request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
         let sight = ReadAuthorizer::of(request.extensions()).check_list(request.get_ref())?;
-        let slot = self.slot_of(Kind::Finite, &request)?;
+        let slot = self.slot_of(StreamSlotKind::Finite, &request)?;
         let body = self
             .stream("ListSubjects", sight, &slot, request.get_ref(), timeout(&request))
             .await?;

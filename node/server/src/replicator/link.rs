@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_net::names::Connection;
+use raftlog_net::dns::DialedChannel;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
@@ -126,7 +126,7 @@ impl ReplicatorLink {
             .open_replicator(&self.config.replicator, requires_tls, TIMEOUT)
             .await
         {
-            Ok(Connection {
+            Ok(DialedChannel {
                 channel,
                 is_remembered: true,
             }) if !self.is_own(channel.clone()).await => {

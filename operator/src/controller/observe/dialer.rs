@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use raftlog_net::names::Names;
+use raftlog_net::dns::DnsCache;
 use raftlog_tls::Client;
 use tonic::transport::Channel;
 
@@ -62,7 +62,7 @@ impl Dialer {
 
 async fn connect(address: SocketAddr, tls: Option<Client>) -> anyhow::Result<Channel> {
     let url = format!("http://{address}");
-    let connecting = Names::of_process().connect(&url, tls, CONNECT_MAX, |endpoint| {
+    let connecting = DnsCache::of_process().connect(&url, tls, CONNECT_MAX, |endpoint| {
         endpoint
             .connect_timeout(CONNECT_MAX)
             .http2_keep_alive_interval(PING_INTERVAL)

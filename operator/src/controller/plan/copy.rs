@@ -4,7 +4,7 @@
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
 use raftlog_health::RaftStatusView;
-use raftlog_net::home::Home;
+use raftlog_net::home::HomeClusterName;
 use serde_json::Value;
 
 use super::step::Step;
@@ -37,7 +37,7 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
         _ => true,
     });
     plan.objects.iter_mut().for_each(home::stop);
-    let Home { namespace, name } = &here;
+    let HomeClusterName { namespace, name } = &here;
     let exception = initializing.map_or_else(String::new, |pod| {
         format!(
             " Its pods run until the init containers of {} have ended.",
@@ -79,10 +79,10 @@ pub(super) fn is_copied(template: &Value, desired: &Desired<'_>) -> bool {
 }
 
 /// The RaftCluster that this is a copy of. A foreign volume stops no cluster that also has volumes of its own.
-fn original(here: &Home, observed: &Observed) -> Option<Home> {
+fn original(here: &HomeClusterName, observed: &Observed) -> Option<HomeClusterName> {
     // Without volumes, copied objects form a new cluster.
     claims(observed).next()?;
-    let of_data: Vec<Home> = claims(observed)
+    let of_data: Vec<HomeClusterName> = claims(observed)
         .filter_map(|(pod, claim)| {
             pod.and_then(|pod| reported(pod, here))
                 .or_else(|| claim.home.clone())
@@ -101,7 +101,7 @@ fn original(here: &Home, observed: &Observed) -> Option<Home> {
 }
 
 /// The home of a pod's data, according to its node.
-fn reported(pod: &PodView, here: &Home) -> Option<Home> {
+fn reported(pod: &PodView, here: &HomeClusterName) -> Option<HomeClusterName> {
     let Some(status) = &pod.node else {
         return pod.copy_of.clone();
     };
@@ -111,7 +111,7 @@ fn reported(pod: &PodView, here: &Home) -> Option<Home> {
         .find(|member| member.member_id == status.member_id)?;
     // A recovered member is the only member, and has its old address until it leads. So a foreign address counts only if there are other
     // members.
-    Home::of_address(&listed.client_address).filter(|home| home == here || members.len() > 1)
+    HomeClusterName::of_address(&listed.client_address).filter(|home| home == here || members.len() > 1)
 }
 
 /// The PVCs that are in use, with their pods.
@@ -123,7 +123,7 @@ fn claims(observed: &Observed) -> impl Iterator<Item = (Option<&PodView>, &Claim
     in_use.map(|(node, claim)| (observed.pods.get(node), claim))
 }
 
-fn annotate(claim: &ClaimView, home: &Home) -> Option<Step> {
+fn annotate(claim: &ClaimView, home: &HomeClusterName) -> Option<Step> {
     (claim.home.as_ref() != Some(home)).then(|| Step::AnnotateHome {
         claim: claim.name.clone(),
         uid: claim.uid.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_net::home::Home;
+use raftlog_net::home::HomeClusterName;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
 use crate::controller::view::claim::LargestRequest;
@@ -49,7 +49,7 @@ pub enum Step {
         /// The PVC's UID.
         uid: String,
         /// That RaftCluster.
-        home: Home,
+        home: HomeClusterName,
     },
     /// Annotate a PVC with its largest request.
     AnnotateRequest {

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
-use raftlog_net::home::Home;
+use raftlog_net::home::HomeClusterName;
 use serde::{Deserialize, Serialize};
 
 use super::container::seconds_since;
@@ -54,7 +54,7 @@ pub struct ClaimView {
     /// The cluster whose data it holds, as the operator annotated it: 16 hex digits.
     pub cluster_id: Option<String>,
     /// The RaftCluster that its data belong to, as it is annotated.
-    pub home: Option<Home>,
+    pub home: Option<HomeClusterName>,
     /// Whether it is retained after its member left.
     pub kept: bool,
     /// Kinds and UIDs of its owners: it is deleted with them.
@@ -101,7 +101,10 @@ impl ClaimView {
             name: claim.name_any(),
             uid: claim.uid().unwrap_or_default(),
             cluster_id: claim.annotations().get(CLUSTER_ID).cloned(),
-            home: claim.annotations().get(HOME).and_then(|text| Home::parse(text)),
+            home: claim
+                .annotations()
+                .get(HOME)
+                .and_then(|text| HomeClusterName::parse(text)),
             kept: claim.annotations().contains_key(KEPT),
             owners: claim
                 .owner_references()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_net::home::Home;
+use raftlog_net::home::HomeClusterName;
 use serde_json::Value;
 
 use crate::crd::status::Images;
@@ -34,7 +34,7 @@ pub struct StatefulSetView {
     /// The revision of its template.
     pub revision: Option<String>,
     /// The RaftCluster that its template was made for.
-    pub home: Option<Home>,
+    pub home: Option<HomeClusterName>,
     /// The images of its template.
     pub images: Images,
     /// The defaults that its template was made with.

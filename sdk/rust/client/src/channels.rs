@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftlog_net::names::{Names, name_in};
+use raftlog_net::dns::{DnsCache, name_in};
 use raftlog_text::{one_line, root_cause};
 use tokio::task::JoinHandle;
 use tonic::transport::Error;
@@ -104,7 +104,7 @@ impl From<Error> for NoConnection {
 
 /// The state of a client for times in which names cannot be resolved.
 struct Outage {
-    names: Names,
+    names: DnsCache,
     /// The host names of the endpoints.
     hosts: BTreeSet<String>,
     first_look_up: Once,
@@ -123,7 +123,7 @@ impl Channels {
     pub(crate) fn new(
         endpoints: &[Endpoint],
         security: Security,
-        names: Names,
+        names: DnsCache,
         cluster_of: ClusterOf,
     ) -> Self {
         let hosts = endpoints.iter().filter_map(|endpoint| name_in(endpoint.as_str()));
@@ -241,7 +241,7 @@ impl Outage {
     ) -> Result<Connection, NoConnection> {
         // With slow DNS, each endpoint would otherwise wait for its own answer in turn.
         self.first_look_up
-            .call_once(|| self.hosts.iter().for_each(|host| self.names.look_ahead(host)));
+            .call_once(|| self.hosts.iter().for_each(|host| self.names.prefetch(host)));
         let resolved = dialer.resolve(patience).await.map_err(|error| {
             NoConnection::new(Cause::Other, one_line(&root_cause(&error), MESSAGE_CHARS_MAX))
         })?;
@@ -312,7 +312,7 @@ mod tests {
         let cluster = Arc::new(AtomicU64::new(5));
         let dns = Arc::clone(&works);
         let answers = Arc::clone(&cluster);
-        let names = Names::new(Arc::new(move |_| {
+        let names = DnsCache::new(Arc::new(move |_| {
             let answer = if dns.load(Ordering::Relaxed) {
                 Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
             } else {
@@ -351,7 +351,7 @@ mod tests {
         socket.bind(dead).unwrap();
         let _full = (socket.listen(0).unwrap(), TcpStream::connect(dead).await.unwrap());
         let addresses = vec![dead, dead, listener.local_addr().unwrap()];
-        let names = Names::new(Arc::new(move |_| {
+        let names = DnsCache::new(Arc::new(move |_| {
             Box::pin(std::future::ready(Ok(addresses.clone())))
         }));
         let endpoints = Endpoint::parse_list(&format!("node:{port}")).unwrap();

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftlog_net::names::{self, Dial, Names, Resolved, Socket};
+use raftlog_net::dns::{self, AsyncSocket, DnsCache, ResolvedAddresses, SocketDialer};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -39,7 +39,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Everything that is needed to connect to an endpoint.
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    pub(crate) names: Names,
+    pub(crate) names: DnsCache,
     pub(crate) endpoint: Endpoint,
     pub(crate) identity: Identity,
     pub(crate) options: Options,
@@ -49,9 +49,9 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// The addresses of the endpoint, in the order in which to try them.
-    pub(crate) async fn resolve(&self, within: Duration) -> io::Result<Resolved> {
+    pub(crate) async fn resolve(&self, within: Duration) -> io::Result<ResolvedAddresses> {
         if let Ok(address) = self.endpoint.as_str().parse() {
-            return Ok(Resolved {
+            return Ok(ResolvedAddresses {
                 addresses: vec![address],
                 failure: None,
             });
@@ -68,7 +68,7 @@ impl Dialer {
 
     /// Connects to one of the addresses, without a time limit.
     pub(crate) async fn open(self, addresses: Vec<SocketAddr>) -> Result<Connection, Error> {
-        let settings = names::endpoint(&self.endpoint.uri(), self.identity.certificates().is_some())?
+        let settings = dns::endpoint(&self.endpoint.uri(), self.identity.certificates().is_some())?
             .http2_keep_alive_interval(self.options.keep_alive)
             .keep_alive_timeout(NEVER)
             .initial_connection_window_size(8 << 20)
@@ -77,7 +77,7 @@ impl Dialer {
         let activity = Arc::<Activity>::default();
         let shared = Arc::clone(&activity);
         let mut first = Some(addresses);
-        let dial: Dial = Box::new(move || {
+        let dial: SocketDialer = Box::new(move || {
             let dialer = self.clone();
             let activity = Arc::clone(&shared);
             match first.take() {
@@ -85,15 +85,15 @@ impl Dialer {
                 None => Box::pin(dialer.reconnect(activity)),
             }
         });
-        let channel = names::open_over(settings, dial).await?;
+        let channel = dns::open_over(settings, dial).await?;
         Ok(Connection::new(channel, activity, identity))
     }
 
     /// A call waits for this, so it has a time limit. It uses no remembered address, because nothing checks the cluster there.
-    async fn reconnect(self, activity: Arc<Activity>) -> io::Result<Box<dyn Socket>> {
+    async fn reconnect(self, activity: Arc<Activity>) -> io::Result<Box<dyn AsyncSocket>> {
         let limit = self.options.connect_timeout;
         let connecting = async {
-            let Resolved { addresses, failure } = self.resolve(limit).await?;
+            let ResolvedAddresses { addresses, failure } = self.resolve(limit).await?;
             match failure {
                 None => self.connect(addresses, activity).await,
                 Some(why) => Err(io::Error::other(why)),
@@ -106,7 +106,7 @@ impl Dialer {
         self,
         addresses: Vec<SocketAddr>,
         activity: Arc<Activity>,
-    ) -> io::Result<Box<dyn Socket>> {
+    ) -> io::Result<Box<dyn AsyncSocket>> {
         let (socket, address) = self.first_to_accept(addresses).await?;
         let (socket, watchdog) = liveness::watch(socket, activity, self.options.keep_alive);
         tokio::spawn(async move {
@@ -118,7 +118,7 @@ impl Dialer {
     }
 
     /// Adds TLS if the client uses it.
-    async fn secure(&self, stream: TcpStream) -> io::Result<Box<dyn Socket>> {
+    async fn secure(&self, stream: TcpStream) -> io::Result<Box<dyn AsyncSocket>> {
         stream.set_nodelay(true)?;
         Ok(match self.identity.certificates() {
             Some(tls) => Box::new(tls.connect(self.endpoint.host_and_port().0, stream).await?),
@@ -144,7 +144,10 @@ impl Dialer {
 
     /// Fails once all addresses have failed, or with the first error of TLS. An attempt includes the handshake of TLS, because a server that
     /// hangs still takes connections.
-    async fn first_to_accept(&self, addresses: Vec<SocketAddr>) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
+    async fn first_to_accept(
+        &self,
+        addresses: Vec<SocketAddr>,
+    ) -> io::Result<(Box<dyn AsyncSocket>, SocketAddr)> {
         let mut attempts = JoinSet::new();
         let mut untried = addresses.into_iter();
         let mut failure = io::Error::other("the name has no address");

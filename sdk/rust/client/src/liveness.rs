@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use raftlog_net::names::Socket;
+use raftlog_net::dns::AsyncSocket;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::mpsc,
@@ -40,7 +40,7 @@ pub(crate) fn transfer_time(bytes: usize) -> Duration {
 
 /// A socket that fails once its [`Watchdog`] has ended.
 pub(crate) struct Watched {
-    socket: Box<dyn Socket>,
+    socket: Box<dyn AsyncSocket>,
     activity: Arc<Activity>,
     wake_ups: mpsc::Receiver<()>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Watchdog {
 }
 
 pub(crate) fn watch(
-    socket: Box<dyn Socket>,
+    socket: Box<dyn AsyncSocket>,
     activity: Arc<Activity>,
     keep_alive: Duration,
 ) -> (Watched, Watchdog) {
@@ -128,7 +128,7 @@ impl Watched {
     fn step<T>(
         &mut self,
         context: &mut Context<'_>,
-        step: impl FnOnce(Pin<&mut Box<dyn Socket>>, &mut Context<'_>) -> Poll<io::Result<T>>,
+        step: impl FnOnce(Pin<&mut Box<dyn AsyncSocket>>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let done = step(Pin::new(&mut self.socket), context);
         while done.is_pending()

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftlog_net::names::Names;
+use raftlog_net::dns::DnsCache;
 use raftlog_proto::{
     MESSAGE_BYTES_MAX,
     error::first_index_of,
@@ -99,7 +99,7 @@ impl OperationLog {
             ));
         }
         let security = Security::new(credentials, &replicators)?;
-        let names = Names::of_process().clone();
+        let names = DnsCache::of_process().clone();
         let channels = Channels::new(&replicators, security, names, Arc::new(cluster_of));
         Ok(Self::with_channels(replicators, options, Arc::new(channels)))
     }

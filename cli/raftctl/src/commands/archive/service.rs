@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftlog_archive::{ArchiveStore, ArchiverEvent};
-use raftlog_net::listener::Connections;
+use raftlog_net::listener::ConnectionLimiter;
 use raftlog_telemetry::http;
 use tokio::time::sleep;
 
@@ -33,7 +33,7 @@ pub(super) async fn run(
     let monitor = Arc::new(ArchiverMonitor::new());
     let probe = Arc::clone(&monitor);
     tokio::spawn(http::serve(
-        Connections::new(CONNECTIONS_MAX).bound("http", listener),
+        ConnectionLimiter::new(CONNECTIONS_MAX).bound("http", listener),
         probe,
     ));
     let mut signals = signals()?;

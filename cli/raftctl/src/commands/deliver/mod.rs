@@ -10,7 +10,7 @@ use raftlog_delivery::{
     ATTEMPT_TIMEOUT, CommandLine, DeliveryEndpoint, ExecPerOperationEndpoint, WebhookEndpoint,
 };
 use raftlog_health::DeliverProblemKind;
-use raftlog_net::listener::Connections;
+use raftlog_net::listener::ConnectionLimiter;
 use raftlog_process::signals::Signals;
 use raftlog_proto::reason;
 use raftlog_push::{PushWorkerConfig, PushWorkerMonitor, is_temporary};
@@ -75,7 +75,7 @@ async fn serve(
     ));
     if let Some(address) = arguments.http_listen {
         let listener = http::bind("--http-listen", address).map_err(CliError::failed)?;
-        let listener = Connections::new(CONNECTIONS_MAX).bound("http", listener);
+        let listener = ConnectionLimiter::new(CONNECTIONS_MAX).bound("http", listener);
         let probe = Arc::clone(&monitor);
         tokio::spawn(http::serve(listener, probe));
     }

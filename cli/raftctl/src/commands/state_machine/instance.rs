@@ -234,7 +234,7 @@ impl<'a> StateMachineInstance<'a> {
     async fn connect(&self, window: Option<u32>) -> anyhow::Result<StateMachineClient<Channel>> {
         let channel = async {
             let endpoint = Endpoint::from_shared(self.launch.url())?;
-            raftlog_net::names::open(endpoint.initial_stream_window_size(window)).await
+            raftlog_net::dns::open(endpoint.initial_stream_window_size(window)).await
         };
         let channel = channel
             .await

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
 use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
-use raftlog_net::budget::Share;
+use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_net::streams::TailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -47,7 +47,7 @@ pub(super) struct Encoded {
     pub(super) last: Seen,
     last_erasure: u64,
     encoding: Encoding,
-    share: Share,
+    share: MemoryBudgetShare,
 }
 
 /// Where an operation is in [`Encoded::bytes`] and [`Encoded::subjects`].
@@ -115,7 +115,7 @@ impl TailBatch for Encoded {
 }
 
 impl Draft {
-    pub(super) fn new(share: Share, encoding: Encoding, finished: Counter) -> Self {
+    pub(super) fn new(share: MemoryBudgetShare, encoding: Encoding, finished: Counter) -> Self {
         let encoded = Encoded {
             bytes: Vec::new(),
             subjects: Vec::new(),

@@ -1,7 +1,7 @@
 //! Pages of the list of subjects, as clients get them. The log is read only for the facts that the index of subjects lacks.
 
 use prost::Message as _;
-use raftlog_net::budget::{Client, Share};
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudgetShare};
 use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 
@@ -46,8 +46,8 @@ impl OperationReader {
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
         hashes: Hashes,
-        client: Client,
-    ) -> Result<(Vec<u8>, Share), ReadError> {
+        client: ClientFairnessKey,
+    ) -> Result<(Vec<u8>, MemoryBudgetShare), ReadError> {
         let mut share = self.pages.share_for(client);
         let needed = memory_for(request, SUBJECTS_PAGE_BYTES_MAX);
         if !share.try_grow(needed) {

@@ -24,8 +24,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_net::budget::{Budget, Share};
-use raftlog_net::streams::{Tail, Tails};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
+use raftlog_net::streams::{LogTailCache, TailCachePool};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::Operation;
 
@@ -80,10 +80,10 @@ pub struct OperationReader {
     log: Box<dyn CommittedLog>,
     index: SubjectIndex,
     /// By [`Lane`].
-    lanes: [Arc<Budget>; 3],
-    copies: Arc<Budget>,
-    pages: Arc<Budget>,
-    short_pages: Arc<Budget>,
+    lanes: [Arc<MemoryBudget>; 3],
+    copies: Arc<MemoryBudget>,
+    pages: Arc<MemoryBudget>,
+    short_pages: Arc<MemoryBudget>,
     live: Mutex<LiveTails>,
     metrics: Metrics,
 }
@@ -95,12 +95,12 @@ struct LiveTails {
     cluster: Option<ClusterId>,
 
     /// By [`Hashes`]. They share their memory, and one that nobody reads stays empty.
-    tails: [Arc<Tail<Encoded>>; 2],
+    tails: [Arc<LogTailCache<Encoded>>; 2],
 }
 
 impl LiveTails {
     fn new(cluster: Option<ClusterId>) -> Self {
-        let memory = Tails::new(TAIL_BYTES);
+        let memory = TailCachePool::new(TAIL_BYTES);
         let tails = [memory.open(), memory.open()];
         Self { cluster, tails }
     }
@@ -110,16 +110,16 @@ impl OperationReader {
     /// The reader of `log`, whose subjects `index` describes.
     pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex) -> Arc<Self> {
         let metrics = Metrics::default();
-        let pages = Budget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
+        let pages = MemoryBudget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
         // Batches that are given up count when they are read again.
-        let budget = || Budget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
+        let budget = || MemoryBudget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
         Arc::new(Self {
             log: Box::new(log),
             index,
             lanes: [budget(), budget(), budget()],
             copies: budget(),
             pages,
-            short_pages: Budget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
+            short_pages: MemoryBudget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
             live: Mutex::new(LiveTails::new(None)),
             metrics,
         })
@@ -142,7 +142,7 @@ impl OperationReader {
     }
 
     /// The part of the budget for copies of batches that are on their way to clients.
-    pub fn copies(&self) -> &Arc<Budget> {
+    pub fn copies(&self) -> &Arc<MemoryBudget> {
         &self.copies
     }
 
@@ -165,7 +165,7 @@ impl OperationReader {
     }
 
     /// Waits until the budget allows the largest batch. Its operations are read only then.
-    async fn share(&self, lane: Lane) -> Share {
+    async fn share(&self, lane: Lane) -> MemoryBudgetShare {
         let mut share = self.lanes[lane as usize].share();
         share.grow(ENCODED_BYTES_MAX).await;
         share
@@ -198,7 +198,7 @@ impl OperationReader {
             }
             Arc::clone(&live.tails[hashes as usize])
         };
-        tail.obey(self.log.last_erasure().borrow().0);
+        tail.apply_erasure(self.log.last_erasure().borrow().0);
         let read = || async {
             let mut draft = self.draft(Lane::Live, Encoding { tokens, hashes }).await;
             draft.obeys(tail.last_erasure());

@@ -127,7 +127,7 @@ fn service(process: &Process) -> OperationLogService {
 fn body<T>(response: Response<T>) -> Body {
     let mut connected = http::Response::new(Body::empty());
     *connected.extensions_mut() = response.into_parts().2;
-    raftlog_net::streams::grpc::connect(connected).into_body()
+    raftlog_net::streams::grpc::attach_body(connected).into_body()
 }
 
 /// The next message, which has to fit into one piece.

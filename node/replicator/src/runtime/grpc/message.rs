@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use raftlog_history::committed::ReadError;
 use raftlog_history::reader::{Batch, Cursor, Span};
-use raftlog_net::budget::Budget;
-use raftlog_net::streams::Outlet;
+use raftlog_net::budget::MemoryBudget;
+use raftlog_net::streams::PacedBodyWriter;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use tokio::time::Instant;
 
@@ -46,9 +46,9 @@ impl Message {
     /// Hands the rest over, and waits until the connection has written it. After a cancellation, another call goes on.
     pub(super) async fn send(
         &mut self,
-        outlet: &mut Outlet,
+        outlet: &mut PacedBodyWriter,
         cursor: &Cursor,
-        copies: &Arc<Budget>,
+        copies: &Arc<MemoryBudget>,
     ) -> Result<(), ReadError> {
         while self.unsent() > 0 {
             if let Some((batch, kept_until)) = &self.batch {

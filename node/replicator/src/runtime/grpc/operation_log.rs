@@ -32,10 +32,10 @@ use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::committed::ReadError;
 use raftlog_history::reader::{Cursor, Hashes, Lane, OperationReader, Token};
 use raftlog_history::subjects::Filter;
-use raftlog_net::budget::Client;
-use raftlog_net::listener::Caller;
-use raftlog_net::streams::grpc::{Placeholder, prefix, respond};
-use raftlog_net::streams::{Kind, Outlet, Slot};
+use raftlog_net::budget::ClientFairnessKey;
+use raftlog_net::listener::CallerConnection;
+use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
+use raftlog_net::streams::{PacedBodyWriter, StreamSlot, StreamSlotKind};
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
@@ -108,7 +108,7 @@ impl OperationLogService {
         from: OperationIndex,
         filter: Option<Filter>,
         sight: ReadVisibility,
-        slot: &Slot,
+        slot: &StreamSlot,
     ) -> Cursor {
         let cursor = self.sender.reader.read(from, filter);
         cursor.in_lane(lane(slot)).with_hashes(hashes(sight))
@@ -153,18 +153,18 @@ pub(super) async fn read_index(handle: &Handle) -> Result<OperationIndex, Status
 
 #[tonic::async_trait]
 impl OperationLog for OperationLogService {
-    type WatchStream = Placeholder<WatchResponse>;
-    type ReadStream = Placeholder<ReadResponse>;
+    type WatchStream = PlaceholderStream<WatchResponse>;
+    type ReadStream = PlaceholderStream<ReadResponse>;
 
     async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (_, sight) = check(&mut request, |client, it| {
             client.check(&it.subjects, &it.subject_prefixes)
         })?;
-        let peer = Caller::of(request.extensions()).and_then(Caller::address);
+        let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let request = request.into_inner();
         let Sender { reader, watchers, .. } = &*self.sender;
         let filter = filter(&request.subjects, &request.subject_prefixes)?;
-        let slot = watchers.slot(Kind::of_watch(&request), peer)?;
+        let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
             (token, 0) if sight == ReadVisibility::Full => Some(Token::parse(token)?),
@@ -207,7 +207,7 @@ impl OperationLog for OperationLogService {
 
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let (client, sight) = check(&mut request, ReadAuthorizer::check_read)?;
-        let peer = Caller::of(request.extensions()).and_then(Caller::address);
+        let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let request = request.into_inner();
         let Sender { reader, watchers, .. } = &*self.sender;
         let filter = match sight {
@@ -227,7 +227,7 @@ impl OperationLog for OperationLogService {
         if last.is_none() && since.is_none() {
             reader.held_from(from, filter.as_ref())?;
         }
-        let slot = watchers.slot(Kind::of_read(&request), peer)?;
+        let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
         let commit = self.readable(request.allow_stale).await?;
         let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
         if sight == ReadVisibility::LimitedToOne && from <= to {
@@ -259,21 +259,21 @@ impl OperationLog for OperationLogService {
         mut request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
         let (caller, sight) = check(&mut request, |client, it| client.check_list(it))?;
-        let peer = Caller::of(request.extensions()).and_then(Caller::address);
+        let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let client = relayed_client(&request).unwrap_or_else(|| caller.fairness_key(peer));
         let request = request.into_inner();
         let Sender { reader, watchers, .. } = &*self.sender;
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
             check_subject(text).map_err(|invalid| wire::invalid(&format!("{name} is invalid: {invalid}")))?;
         }
-        let slot = watchers.slot(Kind::Finite, peer)?;
+        let slot = watchers.slot(StreamSlotKind::Finite, peer)?;
         let from = OperationIndex(request.from_index.max(1));
         let to = OperationIndex(request.to_index);
         // Operations that are committed here never change, so later pages need no leader.
         let is_committed = to.0 != 0 && to <= *self.handle.commit().borrow();
         let (_, to) = range(from, to, self.readable(is_committed).await?)?;
         let (page, share) = reader.list_subjects(&request, to, hashes(sight), client).await?;
-        let (mut outlet, body) = Outlet::open(Some(Arc::clone(&slot)));
+        let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
         slot.spawn(async move {
             outlet.write(&prefix(page.len())).await;
             tokio::select! {
@@ -321,10 +321,10 @@ fn check<M>(
 }
 
 /// The client for which the node relays a call. Other callers cannot name one.
-fn relayed_client<M>(request: &Request<M>) -> Option<Client> {
+fn relayed_client<M>(request: &Request<M>) -> Option<ClientFairnessKey> {
     request.extensions().get::<ReadVisibility>()?;
     let number = request.metadata().get(raftlog_replicate_log::relayed::CLIENT)?;
-    number.to_str().ok()?.parse().ok().map(Client)
+    number.to_str().ok()?.parse().ok().map(ClientFairnessKey)
 }
 
 fn hashes(sight: ReadVisibility) -> Hashes {
@@ -345,7 +345,7 @@ fn since(micros: u64) -> Option<UnixMicros> {
 }
 
 /// The lane of a call, unless it is at the end of the log.
-fn lane(slot: &Slot) -> Lane {
+fn lane(slot: &StreamSlot) -> Lane {
     if slot.is_reserved() {
         Lane::Reserved
     } else {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_executors::ResultHashes;
 use raftlog_net::streams::grpc::{prefix, respond};
-use raftlog_net::streams::{Kind, Outlet};
+use raftlog_net::streams::{PacedBodyWriter, StreamSlotKind};
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -30,7 +30,7 @@ impl ResultLog for ResultLogService {
         &self,
         request: Request<GetResultHashesRequest>,
     ) -> Result<Response<GetResultHashesResponse>, Status> {
-        let slot = self.watchers.slot(Kind::Results, None)?;
+        let slot = self.watchers.slot(StreamSlotKind::Results, None)?;
         let status = self.handle.status();
         let known = self
             .hashes
@@ -43,7 +43,7 @@ impl ResultLog for ResultLogService {
             executed_index: status.executed.index.0,
         };
         let message = response.encode_to_vec();
-        let (mut outlet, body) = Outlet::open(Some(Arc::clone(&slot)));
+        let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
         // If the client has gone, writing does not wait.
         slot.spawn(async move {
             outlet.write(&prefix(message.len())).await;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_history::committed::ReadError;
 use raftlog_history::reader::{Batch, Cursor, OperationReader, Step, Token};
-use raftlog_net::streams::grpc::{Placeholder, respond};
-use raftlog_net::streams::{Outlet, Slot};
+use raftlog_net::streams::grpc::{PlaceholderStream, respond};
+use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep_until};
@@ -61,7 +61,7 @@ struct Sending {
     sender: Arc<Sender>,
     call: Call,
     cursor: Cursor,
-    outlet: Outlet,
+    outlet: PacedBodyWriter,
     /// The last message that was begun.
     message: Option<Message>,
     /// The last erasure before the cursor's latest step.
@@ -75,11 +75,11 @@ impl Sender {
     /// Starts a task that sends the operations, until the client disconnects or the process shuts down.
     pub(super) fn start<M>(
         self: &Arc<Self>,
-        slot: &Arc<Slot>,
+        slot: &Arc<StreamSlot>,
         cursor: Cursor,
         call: Call,
-    ) -> Response<Placeholder<M>> {
-        let (outlet, body) = Outlet::open(Some(Arc::clone(slot)));
+    ) -> Response<PlaceholderStream<M>> {
+        let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
         let sending = Sending {
             sender: Arc::clone(self),
             call,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::AccessGuardLayer;
-use raftlog_net::listener::{Caller, identify};
+use raftlog_net::listener::{CallerConnection, mark_internal};
 use raftlog_net::streams;
 use raftlog_proto::error::status;
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
@@ -101,7 +101,7 @@ pub(in crate::runtime) async fn serve(
         .http2_max_pending_accept_reset_streams(Some(http2::CANCELLED_CALLS_MAX.max(streams_max as usize)))
         .layer(OnlyGrpcLayer)
         .layer(AccessGuardLayer(guard.clone()))
-        .layer(MapResponseLayer::new(streams::grpc::connect))
+        .layer(MapResponseLayer::new(streams::grpc::attach_body))
         .add_routes(routes);
     match listener {
         Listener::Tcp(listener) => {
@@ -182,14 +182,14 @@ pub(in crate::runtime) fn routes(
             handle: handle.clone(),
             guard: shared.guard.clone(),
         };
-        routes = routes.add_service(InterceptedService::new(service, identify));
+        routes = routes.add_service(InterceptedService::new(service, mark_internal));
     }
     Ok(routes)
 }
 
 /// Refuses clients for whom the port has no connections left.
 fn of_client(request: Request<()>) -> Result<Request<()>, Status> {
-    if Caller::of(request.extensions()).is_none_or(Caller::admit) {
+    if CallerConnection::of(request.extensions()).is_none_or(CallerConnection::admit) {
         return Ok(request);
     }
     let message = "this replicator has too many connections: call another replicator, or close connections that are not needed";

@@ -7,7 +7,7 @@ use raftlog_access::AccessGuard;
 use raftlog_executors::ResultHashes;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::SubjectIndex;
-use raftlog_net::listener::Connections;
+use raftlog_net::listener::ConnectionLimiter;
 
 use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::watchers::Watchers;
@@ -21,7 +21,7 @@ pub(in crate::runtime) struct Shared {
     pub(in crate::runtime) hashes: ResultHashes,
     pub(in crate::runtime) subjects: SubjectIndex,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
-    pub(in crate::runtime) connections: Connections,
+    pub(in crate::runtime) connections: ConnectionLimiter,
     pub(in crate::runtime) guard: AccessGuard,
     pub(in crate::runtime) data_dir: PathBuf,
 }

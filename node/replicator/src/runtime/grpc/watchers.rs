@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_net::streams::{Full, Kind, Slot, Slots};
+use raftlog_net::streams::{StreamLimitError, StreamLimiter, StreamSlot, StreamSlotKind};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::reason;
 use raftlog_raft::ids::OperationIndex;
@@ -29,7 +29,7 @@ const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 pub(in crate::runtime) struct Watchers {
     max: u32,
     /// The common slots are those of `--watchers-max`.
-    slots: Arc<Slots>,
+    slots: Arc<StreamLimiter>,
     watches: Arc<Mutex<Watches>>,
     metrics: Metrics,
 }
@@ -95,7 +95,7 @@ impl Watchers {
         metrics.limit.set(max.into());
         Self {
             max,
-            slots: Slots::new(max, port_connections_max, &metrics.connected, &metrics.refused),
+            slots: StreamLimiter::new(max, port_connections_max, &metrics.connected, &metrics.refused),
             watches: Arc::default(),
             metrics,
         }
@@ -107,7 +107,7 @@ impl Watchers {
 
     /// The number of all slots.
     pub(in crate::runtime) fn calls_max(&self) -> u32 {
-        self.max + Slots::RESERVED + Kind::Results.reserved()
+        self.max + StreamLimiter::RESERVED + StreamSlotKind::Results.reserved()
     }
 
     /// Whether a client follows the log. Archivers do not count, as they have slots of their own.
@@ -116,11 +116,15 @@ impl Watchers {
     }
 
     /// Takes a slot for a call on the connection from `peer`, if any is free.
-    pub(super) fn slot(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
+    pub(super) fn slot(
+        &self,
+        kind: StreamSlotKind,
+        peer: Option<SocketAddr>,
+    ) -> Result<Arc<StreamSlot>, Status> {
         self.slots.take(kind, peer).map_err(|full| {
             let limit = match full {
-                Full::Common(_) => ", the limit of --watchers-max",
-                Full::Results | Full::Connections(_) => "",
+                StreamLimitError::Common(_) => ", the limit of --watchers-max",
+                StreamLimitError::Results | StreamLimitError::Connections(_) => "",
             };
             let message = format!("{full}{limit}; try again later, or ask another replicator");
             status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
@@ -270,18 +274,24 @@ mod tests {
     fn each_kind_of_call_has_slots_when_the_others_have_taken_all_they_can() {
         let watchers = Watchers::new(3, 2);
         let all = |kind| std::iter::from_fn(|| watchers.slot(kind, None).ok()).collect::<Vec<_>>();
-        let mut readers = all(Kind::Following);
-        let refused = watchers.slot(Kind::Following, None).unwrap_err();
+        let mut readers = all(StreamSlotKind::Following);
+        let refused = watchers.slot(StreamSlotKind::Following, None).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert!(refused.message().contains("--watchers-max"), "{refused:?}");
         assert_eq!(
             (watchers.metrics.connected.get(), watchers.metrics.refused.get()),
             (3, 2)
         );
-        let others = [Kind::Finite, Kind::Single, Kind::Archiver, Kind::Results].map(all);
+        let others = [
+            StreamSlotKind::Finite,
+            StreamSlotKind::Single,
+            StreamSlotKind::Archiver,
+            StreamSlotKind::Results,
+        ]
+        .map(all);
         assert_eq!(others.each_ref().map(Vec::len), [128, 32, 16, 32]);
         readers.pop();
-        assert!(watchers.slot(Kind::Results, None).is_err());
-        assert!(watchers.slot(Kind::Finite, None).is_ok());
+        assert!(watchers.slot(StreamSlotKind::Results, None).is_err());
+        assert!(watchers.slot(StreamSlotKind::Finite, None).is_ok());
     }
 }

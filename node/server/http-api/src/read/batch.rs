@@ -1,6 +1,6 @@
 //! The operations of one message from the replicator, encoded for clients.
 
-use raftlog_net::budget::Share;
+use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_net::streams::TailBatch;
 use raftlog_proto::v1::{LoggedOperation, WatchResponse};
 use serde::ser::SerializeMap as _;
@@ -52,7 +52,7 @@ pub(super) struct Batch {
     pub(super) awaits_leader: bool,
     /// The resume token of a message of a watch. A message of a read has the token from `Upstream::with_token`, or an empty one.
     pub(super) token: String,
-    pub(super) share: Share,
+    pub(super) share: MemoryBudgetShare,
 }
 
 pub(super) struct Line<'a>(pub(super) &'a LoggedOperation);
@@ -81,7 +81,7 @@ impl TailBatch for Batch {
 
 impl Batch {
     /// Encodes a message. `share` must cover the result, and shrinks to its size.
-    pub(super) fn encode(message: WatchResponse, format: Format, mut share: Share) -> Self {
+    pub(super) fn encode(message: WatchResponse, format: Format, mut share: MemoryBudgetShare) -> Self {
         let mut text = Vec::new();
         let mut starts = Vec::with_capacity(message.operations.len());
         for operation in &message.operations {

@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use raftlog_net::streams::{Outlet, Tail, Tails};
+use raftlog_net::streams::{LogTailCache, PacedBodyWriter, TailCachePool};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -26,7 +26,7 @@ const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 /// The groups that have members.
 pub(crate) struct Groups {
     by_view: Mutex<HashMap<Arc<View>, Weak<Group>>>,
-    tails: Arc<Tails<Batch>>,
+    tails: Arc<TailCachePool<Batch>>,
 }
 
 /// The responses with one view. Each holds one reference.
@@ -38,7 +38,7 @@ pub(super) struct Group {
 
 /// A shared watch. It ends when this is dropped.
 struct Feed {
-    tail: Arc<Tail<Batch>>,
+    tail: Arc<LogTailCache<Batch>>,
     head: watch::Receiver<Arc<Head>>,
 }
 
@@ -69,7 +69,7 @@ impl Groups {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             by_view: Mutex::default(),
-            tails: Tails::new(TAILS_BYTES),
+            tails: TailCachePool::new(TAILS_BYTES),
         })
     }
 
@@ -116,7 +116,7 @@ impl Group {
             .filter(|feed| feed.head.borrow().failure.is_none());
         // A feed with a filter may not have heard of the erasure that this response has begun after.
         if let Some(feed) = &running {
-            feed.tail.obey(last.last_erasure);
+            feed.tail.apply_erasure(last.last_erasure);
         }
         let own = own.take_if(|_| match &running {
             Some(feed) => feed.has_all_after(last.searched_through),
@@ -154,7 +154,7 @@ impl Subscription {
         &mut self,
         after: u64,
         calls: &Calls,
-        outlet: &mut Outlet,
+        outlet: &mut PacedBodyWriter,
     ) -> Result<Arc<Batch>, Status> {
         let mut has_waited = false;
         loop {
@@ -195,11 +195,11 @@ impl Subscription {
 }
 
 /// Adds the messages of the watch to the tail until it fails, or nobody subscribes.
-async fn fill(mut upstream: Upstream, tail: Arc<Tail<Batch>>, head: watch::Sender<Arc<Head>>) {
+async fn fill(mut upstream: Upstream, tail: Arc<LogTailCache<Batch>>, head: watch::Sender<Arc<Head>>) {
     let filling = async {
         loop {
             let batch = Arc::new(upstream.expect_next().await?);
-            tail.obey(batch.last_erasure);
+            tail.apply_erasure(batch.last_erasure);
             let after = head.borrow().through;
             if batch.searched_through > after {
                 tail.push(after, Arc::clone(&batch));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prometheus_client::metrics::gauge::Gauge;
-use raftlog_net::streams::Outlet;
+use raftlog_net::streams::PacedBodyWriter;
 use raftlog_proto::v1;
 use tonic::Status;
 
@@ -99,7 +99,7 @@ async fn before_last(selection: &Selection, calls: &Calls) -> Result<u64, Status
 }
 
 impl Follower {
-    pub(super) async fn run(mut self, outlet: &mut Outlet) -> Result<(), Stop> {
+    pub(super) async fn run(mut self, outlet: &mut PacedBodyWriter) -> Result<(), Stop> {
         loop {
             let batch = self.next(outlet).await;
             // Some clients forget their last ID at an event without an ID. So a stream that begins with an error repeats the ID first.
@@ -140,7 +140,7 @@ impl Follower {
         }
     }
 
-    async fn next(&mut self, outlet: &mut Outlet) -> Result<Arc<Batch>, Status> {
+    async fn next(&mut self, outlet: &mut PacedBodyWriter) -> Result<Arc<Batch>, Status> {
         if let Some(subscription) = &mut self.subscription {
             return subscription.next(self.after, &self.calls, outlet).await;
         }

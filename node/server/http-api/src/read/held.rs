@@ -4,8 +4,8 @@ use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use http_body_util::BodyExt as _;
-use raftlog_net::budget::Client;
-use raftlog_net::streams::{Outlet, PIECE_BYTES};
+use raftlog_net::budget::ClientFairnessKey;
+use raftlog_net::streams::{PIECE_BYTES, PacedBodyWriter};
 
 use super::outlet::write_held;
 use super::upstream::GROWTH;
@@ -14,7 +14,7 @@ use crate::shared::Budgets;
 /// The response that `encode` makes of `bytes` of results, once the budget allows it. It is aborted like a read if its client is too slow.
 pub(crate) async fn held(
     budgets: &Budgets,
-    client: Client,
+    client: ClientFairnessKey,
     bytes: usize,
     encode: impl FnOnce() -> Response,
 ) -> Response {
@@ -27,7 +27,7 @@ pub(crate) async fn held(
     let text = body.collect().await.expect("the body is in memory").to_bytes();
     share.shrink_to(text.len());
     head.headers.insert(CONTENT_LENGTH, text.len().into());
-    let (mut outlet, piecewise) = Outlet::open(None);
+    let (mut outlet, piecewise) = PacedBodyWriter::open(None);
     // If the client has gone, writing does not wait.
     tokio::spawn(async move {
         if write_held(&mut outlet, &text, &share).await.is_ok() {
@@ -49,7 +49,7 @@ mod tests {
         let budgets = Budgets::new(&metrics);
         let text = vec![7; 100_000];
         let respond = |bytes| {
-            held(&budgets, Client::default(), bytes, || {
+            held(&budgets, ClientFairnessKey::default(), bytes, || {
                 json::typed("text/plain", text.clone())
             })
         };

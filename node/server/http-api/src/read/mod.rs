@@ -28,7 +28,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::streams::{Kind, Outlet};
+use raftlog_net::streams::{PacedBodyWriter, StreamSlotKind};
 use raftlog_proto::{reason, v1};
 use tonic::Status;
 
@@ -62,7 +62,11 @@ pub(crate) async fn operations(
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
     let pass = shared.admit(if follows { WATCH } else { READ }, &request).await?;
     let mut selection = selection?;
-    let kind = if follows { Kind::Following } else { Kind::Finite };
+    let kind = if follows {
+        StreamSlotKind::Following
+    } else {
+        StreamSlotKind::Finite
+    };
     let calls = calls(&shared, kind, &request, pass.reader(), |reader| {
         selection.check(reader)
     })?;
@@ -130,9 +134,13 @@ pub(crate) async fn operation(
         allow_stale: Parameters::of(&request.uri, SINGLE_PARAMETERS)?.flag("stale")?,
         ..Default::default()
     };
-    let calls = calls(&shared, Kind::Single, &request, pass.reader(), |reader| {
-        reader.check_read(&mut read)
-    })?;
+    let calls = calls(
+        &shared,
+        StreamSlotKind::Single,
+        &request,
+        pass.reader(),
+        |reader| reader.check_read(&mut read),
+    )?;
     let mut upstream = calls.read(&read, Format::Data).await?;
     let Some(batch) = upstream
         .next()
@@ -173,7 +181,7 @@ fn nothing_through(to: u64, format: Format) -> Response {
 /// Checks what the client asks for, and takes the slot of its response.
 fn calls(
     shared: &Shared,
-    kind: Kind,
+    kind: StreamSlotKind,
     request: &Parts,
     reader: ReadAuthorizer,
     check: impl FnOnce(&ReadAuthorizer) -> Result<ReadVisibility, Status>,
@@ -194,7 +202,7 @@ async fn send(
     mut next: Option<Batch>,
     mut upstream: Upstream,
     due: u64,
-    outlet: &mut Outlet,
+    outlet: &mut PacedBodyWriter,
 ) -> Result<(), Stop> {
     let mut searched_through = 0;
     while let Some(batch) = next {

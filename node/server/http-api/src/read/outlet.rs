@@ -8,8 +8,8 @@ use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use raftlog_access::AccessPermit;
-use raftlog_net::budget::Share;
-use raftlog_net::streams::{Outlet, Slot};
+use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -41,11 +41,11 @@ pub(super) type Writing<'a> = Pin<Box<dyn Future<Output = Result<(), Stop>> + Se
 /// any other response is aborted.
 pub(super) fn respond(
     format: Format,
-    slot: &Arc<Slot>,
+    slot: &Arc<StreamSlot>,
     pass: AccessPermit,
-    write: impl FnOnce(&mut Outlet) -> Writing<'_> + Send + 'static,
+    write: impl FnOnce(&mut PacedBodyWriter) -> Writing<'_> + Send + 'static,
 ) -> Response {
-    let (mut outlet, body) = Outlet::open(Some(Arc::clone(slot)));
+    let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
     slot.spawn(async move {
         let mut is_revoked = false;
         let ended = tokio::select! {
@@ -82,7 +82,11 @@ pub(super) fn respond(
 }
 
 /// Writes text that has a share of a budget, unless the client is too slow while others wait for that budget.
-pub(super) async fn write_held(outlet: &mut Outlet, text: &[u8], share: &Share) -> Result<(), Stop> {
+pub(super) async fn write_held(
+    outlet: &mut PacedBodyWriter,
+    text: &[u8],
+    share: &MemoryBudgetShare,
+) -> Result<(), Stop> {
     tokio::select! {
         biased;
         () = outlet.write(text) => Ok(()),

@@ -1,7 +1,7 @@
 //! `page=true`: the first operations of a read as one JSON document, for clients that parse a response as a whole. The document is written
 //! as the operations arrive, so it takes no more memory than lines do.
 
-use raftlog_net::streams::Outlet;
+use raftlog_net::streams::PacedBodyWriter;
 
 use super::batch::Batch;
 use super::outlet::{Stop, write_held};
@@ -40,7 +40,7 @@ impl Page {
         mut self,
         mut received: Option<Batch>,
         mut upstream: Upstream,
-        outlet: &mut Outlet,
+        outlet: &mut PacedBodyWriter,
     ) -> Result<(), Stop> {
         outlet.write(br#"{"operations":["#).await;
         while let Some(batch) = received {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::Response;
-use raftlog_net::streams::Kind;
+use raftlog_net::streams::StreamSlotKind;
 use raftlog_proto::{SUBJECTS_PAGE_BYTES_MAX, v1};
 use serde::Serialize;
 
@@ -34,9 +34,13 @@ struct Listed<'a> {
 pub(crate) async fn list(State(shared): State<Arc<Shared>>, request: Parts) -> Result<Response, Problem> {
     let pass = shared.admit(RPC, &request).await?;
     let list = list_request(&request)?;
-    let calls = calls(&shared, Kind::Finite, &request, pass.reader(), |reader| {
-        reader.check_list(&list)
-    })?;
+    let calls = calls(
+        &shared,
+        StreamSlotKind::Finite,
+        &request,
+        pass.reader(),
+        |reader| reader.check_list(&list),
+    )?;
     let (page, mut share) = calls.list_subjects(&list).await?;
     let text = encode(&page);
     share.shrink_to(text.len());

@@ -11,9 +11,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
 use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::budget::Client;
+use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::streams::grpc::prefix;
-use raftlog_net::streams::{Kind, Outlet, PacedBody, Slot, Slots};
+use raftlog_net::streams::{PacedBody, PacedBodyWriter, StreamLimiter, StreamSlot, StreamSlotKind};
 use raftlog_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -34,7 +34,7 @@ struct Mock {
     fails: watch::Sender<bool>,
     watches: AtomicUsize,
     reads: AtomicUsize,
-    slots: Arc<Slots>,
+    slots: Arc<StreamLimiter>,
     budgets: Budgets,
     groups: Arc<Groups>,
 }
@@ -52,7 +52,7 @@ fn token(index: u64) -> String {
     format!("1.{:016x}{index:016x}{index:016x}", 0xc1)
 }
 
-async fn send(outlet: &mut Outlet, message: &impl Message) {
+async fn send(outlet: &mut PacedBodyWriter, message: &impl Message) {
     outlet.write(&prefix(message.encoded_len())).await;
     outlet.write(&message.encode_to_vec()).await;
     outlet.ready().await;
@@ -60,13 +60,18 @@ async fn send(outlet: &mut Outlet, message: &impl Message) {
 
 #[tonic::async_trait]
 impl Replicator for Mock {
-    fn slot(&self, kind: Kind, address: Option<SocketAddr>, client: Client) -> Result<Arc<Slot>, Status> {
+    fn slot(
+        &self,
+        kind: StreamSlotKind,
+        address: Option<SocketAddr>,
+        client: ClientFairnessKey,
+    ) -> Result<Arc<StreamSlot>, Status> {
         Ok(self.slots.take_for(kind, address, client).unwrap())
     }
 
     async fn read(
         &self,
-        _: &Arc<Slot>,
+        _: &Arc<StreamSlot>,
         _: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
@@ -77,14 +82,14 @@ impl Replicator for Mock {
             searched_through: Some(request.from_index),
             since_index: 0,
         };
-        let (mut outlet, body) = Outlet::open(None);
+        let (mut outlet, body) = PacedBodyWriter::open(None);
         tokio::spawn(async move { send(&mut outlet, &first).await });
         Ok(Body::new(body))
     }
 
     async fn list_subjects(
         &self,
-        _: &Arc<Slot>,
+        _: &Arc<StreamSlot>,
         _: ReadVisibility,
         _: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
@@ -93,7 +98,7 @@ impl Replicator for Mock {
 
     async fn watch(
         &self,
-        _: &Arc<Slot>,
+        _: &Arc<StreamSlot>,
         _: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
@@ -101,7 +106,7 @@ impl Replicator for Mock {
         let from = request.from_index;
         let data_bytes = self.data_bytes;
         let mut commits = self.commit.subscribe();
-        let (mut outlet, body) = Outlet::open(None);
+        let (mut outlet, body) = PacedBodyWriter::open(None);
         let closed = outlet.closed();
         let mut fails = self.fails.subscribe();
         let sending = async move {
@@ -139,7 +144,7 @@ impl Mock {
             fails: watch::Sender::new(false),
             watches: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
-            slots: Slots::new(4_096, 2, &Gauge::default(), &Counter::default()),
+            slots: StreamLimiter::new(4_096, 2, &Gauge::default(), &Counter::default()),
             budgets: Budgets::new(&Metrics::default()),
             groups: Groups::new(),
         })
@@ -151,7 +156,9 @@ impl Mock {
         let (request, ()) = request.body(()).unwrap().into_parts();
         let mut streams = Vec::new();
         for _ in 0..count {
-            let slot = self.slot(Kind::Following, None, Client::default()).unwrap();
+            let slot = self
+                .slot(StreamSlotKind::Following, None, ClientFairnessKey::default())
+                .unwrap();
             let calls = Calls {
                 replicator: Arc::clone(self) as _,
                 slot: Arc::clone(&slot),
@@ -163,7 +170,7 @@ impl Mock {
             let following = Gauge::default();
             let follower = follow::start(selection, calls, &self.groups, &following).await;
             let follower = follower.unwrap().unwrap();
-            let (mut outlet, body) = Outlet::open(None);
+            let (mut outlet, body) = PacedBodyWriter::open(None);
             slot.spawn(async move {
                 drop(follower.run(&mut outlet).await);
                 outlet.ready().await;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
 use raftlog_access::{ReadAuthorizer, ReadVisibility};
-use raftlog_net::budget::{Budget, Client, Share};
-use raftlog_net::streams::Slot;
+use raftlog_net::budget::{ClientFairnessKey, MemoryBudget, MemoryBudgetShare};
+use raftlog_net::streams::StreamSlot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
 use raftlog_proto::{
     MESSAGE_BYTES_MAX, SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, error, reason, v1,
@@ -35,7 +35,7 @@ const PAGE_HEADROOM: usize = 2;
 /// Makes the calls of one response.
 pub(super) struct Calls {
     pub(super) replicator: Arc<dyn Replicator>,
-    pub(super) slot: Arc<Slot>,
+    pub(super) slot: Arc<StreamSlot>,
     pub(super) budgets: Budgets,
     pub(super) reader: ReadAuthorizer,
     /// The outcome of the reader's check.
@@ -52,7 +52,7 @@ pub(super) struct Upstream {
     token: Option<String>,
     format: Format,
     budgets: Budgets,
-    client: Client,
+    client: ClientFairnessKey,
 }
 
 impl Calls {
@@ -76,8 +76,8 @@ impl Calls {
     pub(super) async fn list_subjects(
         &self,
         request: &v1::ListSubjectsRequest,
-    ) -> Result<(v1::ListSubjectsResponse, Share), Status> {
-        let mut reserved: Option<Share> = None;
+    ) -> Result<(v1::ListSubjectsResponse, MemoryBudgetShare), Status> {
+        let mut reserved: Option<MemoryBudgetShare> = None;
         for attempt in 1..=PAGE_ATTEMPTS_MAX {
             let (upstream, length) = while_reserved(&mut reserved, self.open_page(request)).await?;
             let needed = memory_for(length);
@@ -233,7 +233,7 @@ fn memory_for(length: usize) -> usize {
 }
 
 /// Waits for the replicator. If that takes long, and others wait for the reserved memory, they get it.
-async fn while_reserved<T>(reserved: &mut Option<Share>, call: impl Future<Output = T>) -> T {
+async fn while_reserved<T>(reserved: &mut Option<MemoryBudgetShare>, call: impl Future<Output = T>) -> T {
     let mut call = pin!(call);
     if let Some(share) = reserved {
         tokio::select! {
@@ -246,7 +246,7 @@ async fn while_reserved<T>(reserved: &mut Option<Share>, call: impl Future<Outpu
     call.await
 }
 
-fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<Budget> {
+fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<MemoryBudget> {
     if length <= SHORT_BYTES_MAX {
         &budgets.short
     } else {
@@ -254,7 +254,7 @@ fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<Budget> {
     }
 }
 
-fn budget_of_page(budgets: &Budgets, length: usize) -> &Arc<Budget> {
+fn budget_of_page(budgets: &Budgets, length: usize) -> &Arc<MemoryBudget> {
     if length > SHORT_BYTES_MAX && length <= SHORT_SUBJECTS_PAGE_BYTES_MAX {
         &budgets.short_pages
     } else {
@@ -278,7 +278,7 @@ mod tests {
     use prometheus_client::metrics::counter::Counter;
     use prometheus_client::metrics::gauge::Gauge;
     use raftlog_net::streams::grpc::prefix;
-    use raftlog_net::streams::{Kind, Outlet, Slots};
+    use raftlog_net::streams::{PacedBodyWriter, StreamLimiter, StreamSlotKind};
     use tokio::time::{sleep, timeout};
 
     use super::*;
@@ -295,18 +295,28 @@ mod tests {
 
     #[tonic::async_trait]
     impl Replicator for Impatient {
-        fn slot(&self, kind: Kind, address: Option<SocketAddr>, client: Client) -> Result<Arc<Slot>, Status> {
-            let slots = Slots::new(1, 2, &Gauge::default(), &Counter::default());
+        fn slot(
+            &self,
+            kind: StreamSlotKind,
+            address: Option<SocketAddr>,
+            client: ClientFairnessKey,
+        ) -> Result<Arc<StreamSlot>, Status> {
+            let slots = StreamLimiter::new(1, 2, &Gauge::default(), &Counter::default());
             Ok(slots.take_for(kind, address, client).unwrap())
         }
 
-        async fn read(&self, _: &Arc<Slot>, _: ReadVisibility, _: &v1::ReadRequest) -> Result<Body, Status> {
+        async fn read(
+            &self,
+            _: &Arc<StreamSlot>,
+            _: ReadVisibility,
+            _: &v1::ReadRequest,
+        ) -> Result<Body, Status> {
             Err(Status::unimplemented("it has only pages"))
         }
 
         async fn watch(
             &self,
-            _: &Arc<Slot>,
+            _: &Arc<StreamSlot>,
             _: ReadVisibility,
             _: &v1::WatchRequest,
         ) -> Result<Body, Status> {
@@ -315,7 +325,7 @@ mod tests {
 
         async fn list_subjects(
             &self,
-            _: &Arc<Slot>,
+            _: &Arc<StreamSlot>,
             _: ReadVisibility,
             _: &v1::ListSubjectsRequest,
         ) -> Result<Body, Status> {
@@ -328,7 +338,7 @@ mod tests {
                 ..Default::default()
             };
             let bytes = [&prefix(page.encoded_len())[..], &page.encode_to_vec()].concat();
-            let (mut outlet, body) = Outlet::open(None);
+            let (mut outlet, body) = PacedBodyWriter::open(None);
             tokio::spawn(async move {
                 if timeout(PATIENCE, outlet.write(&bytes)).await.is_ok() {
                     outlet.complete_with(&Status::ok(""));
@@ -339,19 +349,21 @@ mod tests {
     }
 
     /// The calls of one client, and a share of another that has all memory for long responses.
-    async fn calls_without_memory(delay: Duration) -> (Calls, Share) {
+    async fn calls_without_memory(delay: Duration) -> (Calls, MemoryBudgetShare) {
         let replicator = Arc::new(Impatient {
             calls: AtomicUsize::new(0),
             delay,
         });
         let calls = Calls {
-            slot: replicator.slot(Kind::Finite, None, Client(1)).unwrap(),
+            slot: replicator
+                .slot(StreamSlotKind::Finite, None, ClientFairnessKey(1))
+                .unwrap(),
             replicator,
             budgets: Budgets::new(&Metrics::default()),
             reader: ReadAuthorizer::default(),
             sight: ReadVisibility::Full,
         };
-        let mut everything = calls.budgets.long.share_for(Client(2));
+        let mut everything = calls.budgets.long.share_for(ClientFairnessKey(2));
         everything.grow(usize::MAX).await;
         (calls, everything)
     }
@@ -377,7 +389,12 @@ mod tests {
             sleep(PATIENCE).await;
             drop(everything);
             let began = Instant::now();
-            calls.budgets.long.share_for(Client(3)).grow(usize::MAX).await;
+            calls
+                .budgets
+                .long
+                .share_for(ClientFairnessKey(3))
+                .grow(usize::MAX)
+                .await;
             began.elapsed()
         });
         assert_eq!(waited, PATIENCE);

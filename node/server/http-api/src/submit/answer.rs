@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use raftlog_net::budget::Client;
+use raftlog_net::budget::ClientFairnessKey;
 use raftlog_proto::v1;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -35,7 +35,7 @@ struct Element<'a>(&'a [u8]);
 
 pub(super) async fn response(
     budgets: &Budgets,
-    client: Client,
+    client: ClientFairnessKey,
     outcome: v1::SubmissionOutcome,
     form: Form,
     count: usize,
@@ -157,7 +157,7 @@ mod tests {
             let budgets = Budgets::new(&metrics);
             let unread = response(
                 &budgets,
-                Client::default(),
+                ClientFairnessKey::default(),
                 outcome,
                 Form::Document,
                 1,

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use raftlog_net::streams::Full;
+use raftlog_net::streams::StreamLimitError;
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::NodeNumber;
@@ -97,10 +97,12 @@ pub(super) fn unknown_to_leader() -> Status {
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
-pub(super) fn too_many_pulls(full: Full) -> Status {
+pub(super) fn too_many_pulls(full: StreamLimitError) -> Status {
     let limit = match full {
-        Full::Connections(count) => format!("pulls wait on {count} connections of this node"),
-        Full::Common(_) | Full::Results => "too many pulls wait at this node".to_owned(),
+        StreamLimitError::Connections(count) => format!("pulls wait on {count} connections of this node"),
+        StreamLimitError::Common(_) | StreamLimitError::Results => {
+            "too many pulls wait at this node".to_owned()
+        }
     };
     let message = format!("{limit}: ask for several leases in one pull, or pull at another node");
     error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)

@@ -25,8 +25,8 @@ use prometheus_client::registry::Registry;
 use prost::Message as _;
 use raftlog_access::CallerIdentity;
 use raftlog_core::Leader;
-use raftlog_net::budget::{Budget, Share};
-use raftlog_net::streams::{self, PIECE_BYTES, Slots};
+use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
+use raftlog_net::streams::{self, PIECE_BYTES, StreamLimiter};
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -86,11 +86,11 @@ pub(crate) struct ConsumerRouter {
     upstream: Upstream,
     leader: watch::Receiver<Option<MemberId>>,
     limits: Limits,
-    pulls: Arc<Slots>,
+    pulls: Arc<StreamLimiter>,
     /// Has [`ASKING_MAX`] permits.
     asking: Semaphore,
     /// The memory for long answers.
-    answers: Arc<Budget>,
+    answers: Arc<MemoryBudget>,
     metrics: Metrics,
 }
 
@@ -109,14 +109,14 @@ impl ConsumerRouter {
             upstream,
             leader,
             limits: Limits::new(&node.metrics),
-            pulls: Slots::new(
+            pulls: StreamLimiter::new(
                 PULLS_MAX,
                 connections_max / PULL_CONNECTIONS_DIVISOR,
                 &metrics.pulls,
                 &Counter::default(),
             ),
             asking: Semaphore::new(ASKING_MAX),
-            answers: Budget::new(ANSWERS_BYTES_MAX, &metrics.buffered, &metrics.evicted),
+            answers: MemoryBudget::new(ANSWERS_BYTES_MAX, &metrics.buffered, &metrics.evicted),
             metrics,
             node,
         }
@@ -131,7 +131,7 @@ impl ConsumerRouter {
         &self,
         request: Request,
         origin: &Origin,
-    ) -> Result<(EncodedResponse, Share), Status> {
+    ) -> Result<(EncodedResponse, MemoryBudgetShare), Status> {
         let method = methods::name(&request);
         let kind = Kind::of(&request);
         let command = audit::Command::of(&request);
@@ -161,7 +161,7 @@ impl ConsumerRouter {
         &self,
         request: Request,
         origin: &Origin,
-    ) -> Result<(EncodedResponse, Share), Status> {
+    ) -> Result<(EncodedResponse, MemoryBudgetShare), Status> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             return Err(refusal::invalid(format!(
@@ -207,7 +207,7 @@ impl ConsumerRouter {
 
     /// Passes on a pull. It may wait for long, so it needs a slot, and it ends if the leader changes or this node stops.
     async fn pull(&self, request: Request, origin: &Origin) -> Result<Bytes, Status> {
-        let slot = self.pulls.take(streams::Kind::Following, origin.from);
+        let slot = self.pulls.take(streams::StreamSlotKind::Following, origin.from);
         let _slot = slot.map_err(errors::too_many_pulls)?;
         if self.answers.waiting() > 0 {
             // The memory for answers is used up. Leases would expire while their answer waits for it, so the pull waits first.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raftlog_net::budget::Share;
-use raftlog_net::streams::Outlet;
+use raftlog_net::budget::MemoryBudgetShare;
+use raftlog_net::streams::PacedBodyWriter;
 use raftlog_net::streams::grpc::prefix;
 use tokio::time::Instant;
 use tonic::Status;
@@ -86,8 +86,8 @@ fn check_encoding(request: &Request<Body>) -> Result<(), Status> {
 }
 
 /// Returns a response that keeps its share of the memory until it is written. It is aborted if its client is too slow.
-fn paced(data: Vec<u8>, share: Share) -> Response<Body> {
-    let (mut outlet, body) = Outlet::open(None);
+fn paced(data: Vec<u8>, share: MemoryBudgetShare) -> Response<Body> {
+    let (mut outlet, body) = PacedBodyWriter::open(None);
     tokio::spawn(async move {
         // If the client has gone, writing does not wait.
         tokio::select! {

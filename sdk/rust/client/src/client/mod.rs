@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftlog_net::names::Names;
+use raftlog_net::dns::DnsCache;
 use raftlog_proto::{
     CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX, reason,
     v1::{
@@ -217,7 +217,7 @@ impl Client {
             ));
         }
         let security = Security::new(credentials, &endpoints)?;
-        let names = Names::of_process().clone();
+        let names = DnsCache::of_process().clone();
         let channels = Arc::new(Channels::new(&endpoints, security, names, Arc::new(cluster_of)));
         let targets = Mutex::new(Targets::new(endpoints, options.follow_leader));
         let following = tokio::sync::Mutex::new(());

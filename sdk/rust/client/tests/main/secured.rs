@@ -9,7 +9,7 @@ use std::{
 };
 
 use raftlog_client::{Client, Credentials, Endpoint, Error, Options, Submission};
-use raftlog_net::listener::{Caller, Channel, Connections};
+use raftlog_net::listener::{CallerConnection, ConnectionLimiter, ConnectionSecurity};
 use raftlog_proto::{
     error::status,
     v1::{
@@ -46,7 +46,9 @@ struct State {
 impl Node {
     fn accept<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let mut state = self.state.lock().unwrap();
-        let Channel::Tls(presented) = Caller::of(request.extensions()).unwrap().channel() else {
+        let ConnectionSecurity::Tls(presented) =
+            CallerConnection::of(request.extensions()).unwrap().channel()
+        else {
             state.callers.push("plaintext".to_owned());
             return Err(Status::unauthenticated("this port requires TLS"));
         };
@@ -226,7 +228,7 @@ impl Pki {
         security.load(None, None).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let listener = Connections::new(16).bound("tests", listener);
+        let listener = ConnectionLimiter::new(16).bound("tests", listener);
         let listener = listener.secured(security, Audience::Clients);
         let server = Server::builder().add_service(OperationsServer::new(node));
         tokio::spawn(server.serve_with_incoming(listener));

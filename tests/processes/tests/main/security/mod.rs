@@ -20,7 +20,7 @@ use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options};
 use processes::http;
 use processes::wait::eventually;
-use raftlog_net::names::Names;
+use raftlog_net::dns::DnsCache;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -62,7 +62,7 @@ async fn start(rules: &str) -> (Cluster, Certificates, TempDir) {
 async fn channel(at: Address, client: &Client) -> Channel {
     let url = format!("http://{at}");
     let connecting =
-        Names::of_process().connect(&url, Some(client.clone()), Duration::from_secs(5), |endpoint| {
+        DnsCache::of_process().connect(&url, Some(client.clone()), Duration::from_secs(5), |endpoint| {
             endpoint
         });
     connecting.await.expect("a connection with TLS").channel

@@ -295,7 +295,7 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES);
-    let channel = match timeout(CONNECT_MAX, raftlog_net::names::open(endpoint)).await {
+    let channel = match timeout(CONNECT_MAX, raftlog_net::dns::open(endpoint)).await {
         Ok(Ok(channel)) => channel,
         Ok(Err(error)) => {
             let why = with_hidden_socket_hint(root_cause(&error), url);

@@ -32,7 +32,7 @@ async fn page(
                 request,
                 to,
                 crate::reader::Hashes::Shown,
-                raftlog_net::budget::Client::default(),
+                raftlog_net::budget::ClientFairnessKey::default(),
             )
             .await
         {

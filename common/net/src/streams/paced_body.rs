@@ -14,15 +14,15 @@ use http_body::Frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use super::slots::Slot;
-use crate::budget::Share;
+use super::slots::StreamSlot;
+use crate::budget::MemoryBudgetShare;
 
-/// The maximum size of a piece that [`Outlet::write`] makes. It needs no share of a budget.
+/// The maximum size of a piece that [`PacedBodyWriter::write`] makes. It needs no share of a budget.
 pub const PIECE_BYTES: usize = 16 << 10;
 
 /// The sending end of a response. Dropping it before the response is complete aborts the response.
 #[derive(Debug)]
-pub struct Outlet {
+pub struct PacedBodyWriter {
     /// `None` completes the response. Before that, the queue has at most one piece and the trailers.
     frames: mpsc::UnboundedSender<Option<Frame<Bytes>>>,
     /// Has one permit, which a piece holds until it is written.
@@ -32,35 +32,35 @@ pub struct Outlet {
     /// The piece that is being filled. It is empty without the permit.
     filling: Vec<u8>,
     is_torn: bool,
-    slot: Option<Arc<Slot>>,
+    slot: Option<Arc<StreamSlot>>,
 }
 
-/// The body that an [`Outlet`] writes.
+/// The body that a [`PacedBodyWriter`] writes.
 #[derive(Debug)]
 pub struct PacedBody {
     frames: mpsc::UnboundedReceiver<Option<Frame<Bytes>>>,
     is_complete: bool,
 }
 
-/// Bytes that a connection has. It drops them when they are written, or when the client has gone.
-struct Piece {
+/// Bytes that were passed to a connection. It drops them when they are written, or when the client has gone.
+struct ResponseBodyPiece {
     bytes: Vec<u8>,
-    _share: Option<Share>,
-    _slot: Option<Arc<Slot>>,
+    _share: Option<MemoryBudgetShare>,
+    _slot: Option<Arc<StreamSlot>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for ResponseBodyPiece {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Outlet {
+impl PacedBodyWriter {
     /// Both ends of a response. It keeps its slot for as long as it uses memory.
-    pub fn open(slot: Option<Arc<Slot>>) -> (Self, PacedBody) {
+    pub fn open(slot: Option<Arc<StreamSlot>>) -> (Self, PacedBody) {
         let (frames, queue) = mpsc::unbounded_channel();
-        let outlet = Self {
+        let writer = Self {
             frames,
             pace: Arc::new(Semaphore::new(1)),
             permit: None,
@@ -72,7 +72,7 @@ impl Outlet {
             frames: queue,
             is_complete: false,
         };
-        (outlet, body)
+        (writer, body)
     }
 
     /// Resolves when the client has gone. From then on, pieces are discarded without waiting.
@@ -90,9 +90,9 @@ impl Outlet {
         }
     }
 
-    /// Hands over a piece of any size, which keeps its share until it is written. [`Self::ready`] must have returned just before.
-    pub fn send(&mut self, bytes: Vec<u8>, share: Option<Share>) {
-        let piece = Piece {
+    /// Sends a piece of any size, which keeps its share until it is written. [`Self::ready`] must have returned just before.
+    pub fn send(&mut self, bytes: Vec<u8>, share: Option<MemoryBudgetShare>) {
+        let piece = ResponseBodyPiece {
             bytes,
             _share: share,
             _slot: self.slot.clone(),
@@ -119,7 +119,7 @@ impl Outlet {
         self.is_torn
     }
 
-    /// Hands over what was written.
+    /// Sends the buffered bytes to the connection.
     pub fn flush(&mut self) {
         if !self.filling.is_empty() {
             let bytes = std::mem::take(&mut self.filling);
@@ -181,18 +181,18 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::streams::{Kind, Slots};
+    use crate::streams::{StreamLimiter, StreamSlotKind};
 
     #[tokio::test]
     async fn a_response_keeps_its_slot_until_its_last_piece_is_written() {
-        let slots = Slots::new(1, 2, &Gauge::default(), &Counter::default());
-        let take = || slots.take(Kind::Following, None);
-        let (mut outlet, mut body) = Outlet::open(take().ok());
+        let slots = StreamLimiter::new(1, 2, &Gauge::default(), &Counter::default());
+        let take = || slots.take(StreamSlotKind::Following, None);
+        let (mut writer, mut body) = PacedBodyWriter::open(take().ok());
         let text = "0123456789".repeat(5_000);
         let sent = text.clone();
         tokio::spawn(async move {
-            outlet.write(sent.as_bytes()).await;
-            outlet.complete(None);
+            writer.write(sent.as_bytes()).await;
+            writer.complete(None);
         });
         let mut taken = Vec::new();
         while let Some(frame) = body.frame().await {
@@ -207,12 +207,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_has_one_piece_at_a_time_and_a_dropped_outlet_aborts() {
-        let (mut outlet, mut body) = Outlet::open(None);
+        let (mut writer, mut body) = PacedBodyWriter::open(None);
         let text = vec![7; 3 * PIECE_BYTES];
-        let writing = outlet.write(&text);
+        let writing = writer.write(&text);
         assert!(timeout(Duration::from_secs(1), writing).await.is_err());
-        assert!(outlet.is_torn());
-        drop(outlet);
+        assert!(writer.is_torn());
+        drop(writer);
         assert!(body.frame().await.unwrap().is_ok());
         assert!(body.frame().await.unwrap().is_err());
     }

@@ -19,18 +19,18 @@ use tokio::sync::mpsc;
 /// noticeable part of its time polling its sockets in between.
 const READY_MAX: usize = 8;
 
-/// The queue. Its task begins with the first writer, and ends after this and all writers are dropped.
+/// The queue of woken response writers. Its task begins with the first writer, and ends after this and all writers are dropped.
 #[derive(Debug, Default)]
-pub(super) struct Writers(OnceLock<mpsc::UnboundedSender<Waker>>);
+pub(super) struct StreamTaskThrottle(OnceLock<mpsc::UnboundedSender<Waker>>);
 
 /// The waker that the future of a writer sees.
-struct Queued {
+struct ThrottledWaker {
     task: Waker,
     is_woken: AtomicBool,
     queue: mpsc::UnboundedSender<Waker>,
 }
 
-impl Wake for Queued {
+impl Wake for ThrottledWaker {
     fn wake(self: Arc<Self>) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
             // This fails if the runtime is shutting down.
@@ -39,17 +39,17 @@ impl Wake for Queued {
     }
 }
 
-impl Writers {
+impl StreamTaskThrottle {
     pub(super) fn spawn(&self, writer: impl Future<Output = ()> + Send + 'static) {
         let queue = self.0.get_or_init(|| {
             let (queue, woken) = mpsc::unbounded_channel();
-            tokio::spawn(pass_on(woken));
+            tokio::spawn(forward_wakeups(woken));
             queue
         });
         let queue = queue.clone();
         let mut writer = Box::pin(writer);
         tokio::spawn(async move {
-            let queued = Arc::new(Queued {
+            let queued = Arc::new(ThrottledWaker {
                 task: poll_fn(|context| Poll::Ready(context.waker().clone())).await,
                 is_woken: AtomicBool::new(false),
                 queue,
@@ -65,7 +65,7 @@ impl Writers {
     }
 }
 
-async fn pass_on(mut woken: mpsc::UnboundedReceiver<Waker>) {
+async fn forward_wakeups(mut woken: mpsc::UnboundedReceiver<Waker>) {
     let mut ready = Vec::with_capacity(READY_MAX);
     while woken.recv_many(&mut ready, READY_MAX).await > 0 {
         ready.drain(..).for_each(Waker::wake);
@@ -87,7 +87,7 @@ mod tests {
 
     /// Wakes writers that wait for these futures, and follows a commit whose steps each wake the task of the next.
     async fn assert_commit_passes<F: Future + Send + 'static>(awaited: Vec<F>, wake: impl FnOnce()) {
-        let writers = Writers::default();
+        let writers = StreamTaskThrottle::default();
         let [waiting, written] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
         for future in awaited {
             let waiting = Arc::clone(&waiting);

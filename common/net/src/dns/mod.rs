@@ -1,7 +1,7 @@
-//! gRPC connections by host name. They also work while names cannot be resolved: [`Names`] remembers the last addresses of each name,
+//! gRPC connections by host name. They also work while names cannot be resolved: [`DnsCache`] remembers the last addresses of each name,
 //! for as long as the process runs.
 //!
-//! A remembered address may belong to another host by now. So callers check that the right server answers.
+//! A remembered address may belong to another host by now. So callers check that the right server responds.
 
 mod cache;
 
@@ -27,11 +27,11 @@ use tonic::codegen::BoxFuture;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::Service;
 
-pub use cache::{LookUp, Names, Resolved};
+pub use cache::{DnsCache, DnsLookupFn, ResolvedAddresses};
 
 /// A connection that is open.
 #[derive(Debug)]
-pub struct Connection {
+pub struct DialedChannel {
     /// The connection. When it reconnects by itself, it uses no remembered addresses.
     pub channel: Channel,
     /// The name could not be resolved: this is its last address.
@@ -39,11 +39,11 @@ pub struct Connection {
 }
 
 /// A connection without a protocol.
-pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait AsyncSocket: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> AsyncSocket for S {}
 
-impl Names {
+impl DnsCache {
     /// Connects to `http://HOST:PORT` or `unix:///PATH`, and uses TLS if `tls` is given. `timeout` limits the time to resolve the name,
     /// and the time to connect.
     pub async fn connect(
@@ -52,32 +52,32 @@ impl Names {
         tls: Option<Client>,
         timeout: Duration,
         settings: impl FnOnce(Endpoint) -> Endpoint,
-    ) -> Result<Connection, Error> {
+    ) -> Result<DialedChannel, Error> {
         let endpoint = settings(endpoint(url, tls.is_some())?);
         if is_socket(url) {
             let channel = open(endpoint).await?;
-            return Ok(Connection {
+            return Ok(DialedChannel {
                 channel,
                 is_remembered: false,
             });
         }
-        let memory = Arc::new(Memory::default());
+        let memory = Arc::new(StaleAddressFallback::default());
         let connector = Connector::new(self.connector(timeout, &memory), tls);
         let channel = open_with(endpoint, connector).await?;
         memory.is_closed.store(true, Ordering::Relaxed);
-        Ok(Connection {
+        Ok(DialedChannel {
             channel,
             is_remembered: memory.was_used.load(Ordering::Relaxed),
         })
     }
 
-    /// Like [`Names::connect`], for a caller that runs HTTP/2 itself. It may use a remembered address.
+    /// Like [`DnsCache::connect`], for a caller that runs HTTP/2 itself. It may use a remembered address.
     pub async fn connect_socket(
         &self,
         url: &str,
         tls: Option<Client>,
         timeout: Duration,
-    ) -> Result<Box<dyn Socket>, Box<dyn std::error::Error + Send + Sync>> {
+    ) -> Result<Box<dyn AsyncSocket>, Box<dyn std::error::Error + Send + Sync>> {
         if let Some(path) = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:")) {
             return Ok(Box::new(UnixStream::connect(path).await?));
         }
@@ -99,11 +99,15 @@ impl Names {
         Ok(open_lazy(endpoint, connector))
     }
 
-    fn connector(&self, timeout: Duration, memory: &Arc<Memory>) -> HttpConnector<Resolver> {
-        let mut connector = HttpConnector::new_with_resolver(Resolver {
+    fn connector(
+        &self,
+        timeout: Duration,
+        memory: &Arc<StaleAddressFallback>,
+    ) -> HttpConnector<CachingDnsResolver> {
+        let mut connector = HttpConnector::new_with_resolver(CachingDnsResolver {
             names: self.clone(),
             timeout,
-            memory: Arc::clone(memory),
+            fallback: Arc::clone(memory),
         });
         connector.enforce_http(false);
         connector.set_nodelay(true);
@@ -119,19 +123,22 @@ pub fn open(endpoint: Endpoint) -> BoxFuture<Channel, Error> {
 }
 
 /// Like [`open`], these are neither generic nor `async`.
-fn open_with(endpoint: Endpoint, connector: Connector<HttpConnector<Resolver>>) -> BoxFuture<Channel, Error> {
+fn open_with(
+    endpoint: Endpoint,
+    connector: Connector<HttpConnector<CachingDnsResolver>>,
+) -> BoxFuture<Channel, Error> {
     Box::pin(async move { http2::channel(endpoint).connect_with_connector(connector).await })
 }
 
-fn open_lazy(endpoint: Endpoint, connector: Connector<HttpConnector<Resolver>>) -> Channel {
+fn open_lazy(endpoint: Endpoint, connector: Connector<HttpConnector<CachingDnsResolver>>) -> Channel {
     http2::channel(endpoint).connect_with_connector_lazy(connector)
 }
 
 /// Makes the sockets of a channel: the first, and another whenever a call finds the previous one broken.
-pub type Dial = Box<dyn FnMut() -> BoxFuture<Box<dyn Socket>, io::Error> + Send>;
+pub type SocketDialer = Box<dyn FnMut() -> BoxFuture<Box<dyn AsyncSocket>, io::Error> + Send>;
 
 /// Like [`open`], for a caller that makes the sockets itself.
-pub fn open_over(endpoint: Endpoint, mut dial: Dial) -> BoxFuture<Channel, Error> {
+pub fn open_over(endpoint: Endpoint, mut dial: SocketDialer) -> BoxFuture<Channel, Error> {
     let connector = tower::service_fn(move |_: Uri| {
         let socket = dial();
         async { socket.await.map(TokioIo::new) }
@@ -165,20 +172,20 @@ fn is_socket(url: &str) -> bool {
 
 /// Whether a connection may use remembered addresses, and whether it has.
 #[derive(Debug, Default)]
-struct Memory {
+struct StaleAddressFallback {
     is_closed: AtomicBool,
     was_used: AtomicBool,
 }
 
 /// Resolves the host name of one connection.
 #[derive(Debug, Clone)]
-struct Resolver {
-    names: Names,
+struct CachingDnsResolver {
+    names: DnsCache,
     timeout: Duration,
-    memory: Arc<Memory>,
+    fallback: Arc<StaleAddressFallback>,
 }
 
-impl Service<Name> for Resolver {
+impl Service<Name> for CachingDnsResolver {
     type Response = vec::IntoIter<SocketAddr>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -191,7 +198,7 @@ impl Service<Name> for Resolver {
         let Self {
             names,
             timeout,
-            memory,
+            fallback: memory,
         } = self.clone();
         Box::pin(async move {
             let resolved = names.resolve(name.as_str(), timeout).await?;
@@ -229,7 +236,7 @@ mod tests {
         }
     }
 
-    /// A server that accepts connections and never answers. tonic connects as soon as the socket does.
+    /// A server that accepts connections and never responds. tonic connects as soon as the socket does.
     async fn server() -> (TcpListener, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://node1:{}", listener.local_addr().unwrap().port());
@@ -240,13 +247,13 @@ mod tests {
     async fn names_that_cannot_be_resolved_any_more_are_connected_to_at_their_last_address() {
         let works = Arc::new(AtomicBool::new(true));
         let dns = Arc::clone(&works);
-        let names = Names::new(Arc::new(move |_| {
-            let answer = if dns.load(Ordering::Relaxed) {
+        let names = DnsCache::new(Arc::new(move |_| {
+            let response = if dns.load(Ordering::Relaxed) {
                 Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
             } else {
                 Err(io::Error::other("Name or service not known"))
             };
-            Box::pin(async { answer })
+            Box::pin(async { response })
         }));
         let (_listener, url) = server().await;
         let timeout = Duration::from_secs(20);

@@ -15,24 +15,24 @@ use tokio::time::{Instant, timeout};
 /// Maximum number of names that are remembered.
 const NAMES_MAX: usize = 1_024;
 /// If earlier addresses of a host are known, a lookup is waited for only during a quarter of the time that the caller allows.
-const PATIENCE_DIVISOR: u32 = 4;
-/// While a lookup is slow, the answer to the previous one counts as current for this time. Its caller may not have waited for it.
+const LOOKUP_WAIT_DIVISOR: u32 = 4;
+/// While a lookup is slow, the response to the previous one counts as current for this time. Its caller may not have waited for it.
 const CURRENT_FOR: Duration = Duration::from_secs(10);
 
 /// Looks up the addresses of a host; their port does not matter.
-pub type LookUp = Arc<dyn Fn(String) -> AddressesFuture + Send + Sync>;
+pub type DnsLookupFn = Arc<dyn Fn(String) -> AddressesFuture + Send + Sync>;
 type AddressesFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// Host names and their last addresses. Clones share them.
 #[derive(Clone)]
-pub struct Names {
-    look_up: LookUp,
-    known: Arc<Mutex<BTreeMap<String, Arc<watch::Sender<Known>>>>>,
+pub struct DnsCache {
+    look_up: DnsLookupFn,
+    known: Arc<Mutex<BTreeMap<String, Arc<watch::Sender<DnsCacheEntry>>>>>,
 }
 
 /// The addresses of a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Resolved {
+pub struct ResolvedAddresses {
     /// Never empty.
     pub addresses: Vec<SocketAddr>,
     /// Why the name could not be resolved, if these are its last addresses.
@@ -41,10 +41,10 @@ pub struct Resolved {
 
 /// The known addresses of a name.
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct DnsCacheEntry {
     /// The addresses from the last successful lookup.
     addresses: Vec<SocketAddr>,
-    answered_at: Option<Instant>,
+    resolved_at: Option<Instant>,
     /// Why the last lookup failed.
     failure: Option<String>,
     /// Number of finished lookups.
@@ -52,44 +52,44 @@ struct Known {
     is_running: bool,
 }
 
-impl Known {
+impl DnsCacheEntry {
     fn is_current(&self) -> bool {
-        self.failure.is_none() && self.answered_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
+        self.failure.is_none() && self.resolved_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 }
 
-impl Names {
-    /// The names of this process, which the system resolves.
+impl DnsCache {
+    /// The process-wide cache, which uses the system's resolver.
     pub fn of_process() -> &'static Self {
-        static NAMES: LazyLock<Names> = LazyLock::new(|| {
-            Names::new(Arc::new(|host| {
+        static CACHE: LazyLock<DnsCache> = LazyLock::new(|| {
+            DnsCache::new(Arc::new(|host| {
                 Box::pin(async move { Ok(tokio::net::lookup_host((host, 0)).await?.collect()) })
             }))
         });
-        &NAMES
+        &CACHE
     }
 
-    /// Names that `look_up` resolves.
-    pub fn new(look_up: LookUp) -> Self {
+    /// A cache that resolves names with `look_up`.
+    pub fn new(look_up: DnsLookupFn) -> Self {
         Self {
             look_up,
             known: Arc::default(),
         }
     }
 
-    /// Looks up a host. Returns its last addresses if there is no answer within a part of `within`, or if the answer is an error.
-    pub async fn resolve(&self, host: &str, within: Duration) -> io::Result<Resolved> {
+    /// Looks up a host. Returns its last addresses if there is no response within a part of `within`, or if the response is an error.
+    pub async fn resolve(&self, host: &str, within: Duration) -> io::Result<ResolvedAddresses> {
         let known = self.entry(host);
         let mut watch = known.subscribe();
         let before = self.start_look_up(host, &known);
         let has_addresses = !watch.borrow().addresses.is_empty();
         let patience = if has_addresses {
-            within / PATIENCE_DIVISOR
+            within / LOOKUP_WAIT_DIVISOR
         } else {
             within
         };
-        let answer = watch.wait_for(|known| known.finished > before);
-        let failure = match timeout(patience, answer).await {
+        let response = watch.wait_for(|known| known.finished > before);
+        let failure = match timeout(patience, response).await {
             Ok(Ok(known)) => known.failure.clone(),
             // The sender is alive as long as this function holds it.
             Ok(Err(_)) | Err(_) => (!known.borrow().is_current()).then(|| "DNS does not answer".to_owned()),
@@ -97,16 +97,16 @@ impl Names {
         let addresses = watch.borrow().addresses.clone();
         match failure {
             Some(why) if addresses.is_empty() => Err(io::Error::other(why)),
-            failure => Ok(Resolved { addresses, failure }),
+            failure => Ok(ResolvedAddresses { addresses, failure }),
         }
     }
 
     /// Starts to look up a host that may be needed soon.
-    pub fn look_ahead(&self, host: &str) {
+    pub fn prefetch(&self, host: &str) {
         self.start_look_up(host, &self.entry(host));
     }
 
-    fn entry(&self, host: &str) -> Arc<watch::Sender<Known>> {
+    fn entry(&self, host: &str) -> Arc<watch::Sender<DnsCacheEntry>> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = known.get(host) {
             return Arc::clone(entry);
@@ -114,14 +114,14 @@ impl Names {
         if known.len() >= NAMES_MAX {
             known.pop_first();
         }
-        let entry = Arc::new(watch::Sender::new(Known::default()));
+        let entry = Arc::new(watch::Sender::new(DnsCacheEntry::default()));
         known.insert(host.to_owned(), Arc::clone(&entry));
         entry
     }
 
-    /// Starts a lookup unless a lookup is running: while DNS does not answer, each takes a thread for many seconds. Returns the number of
+    /// Starts a lookup unless a lookup is running: while DNS is unresponsive, each takes a thread for many seconds. Returns the number of
     /// lookups that had finished before.
-    fn start_look_up(&self, host: &str, known: &Arc<watch::Sender<Known>>) -> u64 {
+    fn start_look_up(&self, host: &str, known: &Arc<watch::Sender<DnsCacheEntry>>) -> u64 {
         let mut finished = 0;
         let mut is_first = false;
         known.send_if_modified(|known| {
@@ -131,29 +131,29 @@ impl Names {
             false
         });
         if is_first {
-            let running = Running(Arc::clone(known));
-            let answer = (self.look_up)(host.to_owned());
-            tokio::spawn(async move { running.finish(answer.await) });
+            let running = DnsLookupGuard(Arc::clone(known));
+            let response = (self.look_up)(host.to_owned());
+            tokio::spawn(async move { running.finish(response.await) });
         }
         finished
     }
 }
 
-impl fmt::Debug for Names {
+impl fmt::Debug for DnsCache {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Names").finish_non_exhaustive()
     }
 }
 
 /// A running lookup. If it is dropped with its runtime, the next lookup can start.
-struct Running(Arc<watch::Sender<Known>>);
+struct DnsLookupGuard(Arc<watch::Sender<DnsCacheEntry>>);
 
-impl Running {
-    fn finish(self, answer: io::Result<Vec<SocketAddr>>) {
-        self.0.send_modify(|known| match answer {
+impl DnsLookupGuard {
+    fn finish(self, response: io::Result<Vec<SocketAddr>>) {
+        self.0.send_modify(|known| match response {
             Ok(addresses) if !addresses.is_empty() => {
                 known.addresses = addresses;
-                known.answered_at = Some(Instant::now());
+                known.resolved_at = Some(Instant::now());
                 known.failure = None;
             }
             Ok(_) => known.failure = Some("the name has no address".to_owned()),
@@ -162,7 +162,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for DnsLookupGuard {
     fn drop(&mut self) {
         self.0.send_modify(|known| {
             known.is_running = false;
@@ -179,11 +179,11 @@ mod tests {
 
     const LONG: Duration = Duration::from_mins(1);
 
-    /// Names whose first lookup succeeds. Later lookups fail, or never end if `hangs`.
-    fn names(hangs: bool) -> (Names, Arc<AtomicUsize>) {
+    /// A cache whose first lookup succeeds. Later lookups fail, or never end if `hangs`.
+    fn names(hangs: bool) -> (DnsCache, Arc<AtomicUsize>) {
         let count = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&count);
-        let names = Names::new(Arc::new(move |_| {
+        let names = DnsCache::new(Arc::new(move |_| {
             let earlier = counted.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
                 match earlier {
@@ -221,7 +221,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn answer_that_nobody_waited_for_serves_the_next_caller() {
         let second = Duration::from_secs(1);
-        let names = Names::new(Arc::new(move |_| {
+        let names = DnsCache::new(Arc::new(move |_| {
             Box::pin(async move {
                 tokio::time::sleep(3 * second).await;
                 Ok(vec![SocketAddr::from(([10, 0, 0, 1], 0))])
