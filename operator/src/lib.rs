@@ -44,7 +44,7 @@ const WORKERS: usize = 2;
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let flags = match Flags::try_parse_from(arguments) {
         Ok(flags) => flags,
-        Err(error) => return exit::refused_flags(&Flags::command(), &error),
+        Err(error) => return exit::rejected_flags(&Flags::command(), &error),
     };
     let done = match flags.command {
         Some(Command::Crd) => print_manifest(),

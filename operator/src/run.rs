@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_net::listener::{self, ConnectionLimiter};
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_telemetry::http::{self, Probe, ProbeResult};
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::process;
@@ -23,7 +23,8 @@ use crate::lease::Election;
 
 /// Runs until a signal arrives. Any other end is an error.
 pub(crate) async fn run(flags: Flags, logging: &Logging) -> anyhow::Result<()> {
-    let mut signals = Signals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
+    let mut signals =
+        ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let metrics = Metrics::default();

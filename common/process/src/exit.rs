@@ -14,24 +14,24 @@ pub const USAGE: u8 = 2;
 
 /// `BINARY: MESSAGE` as one line on stderr, then [`FAILED`].
 pub fn failed(binary: &str, message: &str) -> ExitCode {
-    say(binary, message);
+    print_error(binary, message);
     ExitCode::from(FAILED)
 }
 
 /// `BINARY: MESSAGE` as one line on stderr, then [`USAGE`].
 pub fn usage(binary: &str, message: &str) -> ExitCode {
-    say(binary, message);
+    print_error(binary, message);
     ExitCode::from(USAGE)
 }
 
-fn say(binary: &str, message: &str) {
+fn print_error(binary: &str, message: &str) {
     let line = raftlog_text::escape_unicode_instructions(message).replace('\n', " ");
     print_to_stderr(JournalPriority::Error, &format!("{binary}: {line}"));
 }
 
 /// Ends a process whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with
 /// [`USAGE`].
-pub fn refused_flags(command: &clap::Command, error: &clap::Error) -> ExitCode {
+pub fn rejected_flags(command: &clap::Command, error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         // A closed stdout does not change the exit code.
         let _ = error.print();

@@ -3,16 +3,16 @@
 /// A host name that does not end in an ordinal.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("--id-from-hostname needs a host name that ends in -ORDINAL, but it is '{0}'; give --id N instead")]
-pub struct NoOrdinal(String);
+pub struct HostnameOrdinalError(String);
 
 /// The node number in a host name such as `demo-0` or `demo-0.demo-peers.default.svc`: the ordinal plus 1.
-pub fn node_number(hostname: &str) -> Result<u32, NoOrdinal> {
+pub fn node_number(hostname: &str) -> Result<u32, HostnameOrdinalError> {
     let label = hostname.split('.').next().unwrap_or_default();
     label
         .rsplit_once('-')
         .filter(|(name, ordinal)| !name.is_empty() && ordinal.bytes().all(|byte| byte.is_ascii_digit()))
         .and_then(|(_, ordinal)| ordinal.parse::<u32>().ok()?.checked_add(1))
-        .ok_or_else(|| NoOrdinal(hostname.to_owned()))
+        .ok_or_else(|| HostnameOrdinalError(hostname.to_owned()))
 }
 
 /// The name of this host.

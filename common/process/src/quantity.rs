@@ -7,7 +7,7 @@ const BYTES_EXAMPLES: &str = "a number of bytes is for example 268435456, 256MiB
 
 /// Why a text is not a quantity, in one line with examples.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidQuantity {
+pub enum QuantityParseError {
     /// The unit of bytes is unknown.
     #[error("{BYTES_EXAMPLES}")]
     Unit,
@@ -23,7 +23,7 @@ pub enum InvalidQuantity {
 }
 
 /// Parses a number of bytes, with or without a binary unit: `268435456`, `256MiB`, `1GiB`.
-pub fn bytes(text: &str) -> Result<u64, InvalidQuantity> {
+pub fn bytes(text: &str) -> Result<u64, QuantityParseError> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text.get(digits.len()..).unwrap_or_default() {
         "" => 0,
@@ -31,15 +31,15 @@ pub fn bytes(text: &str) -> Result<u64, InvalidQuantity> {
         "MiB" => 20,
         "GiB" => 30,
         "TiB" => 40,
-        _ => return Err(InvalidQuantity::Unit),
+        _ => return Err(QuantityParseError::Unit),
     };
-    let number: u64 = digits.parse().map_err(InvalidQuantity::Number)?;
-    number.checked_mul(1 << shift).ok_or(InvalidQuantity::TooLarge)
+    let number: u64 = digits.parse().map_err(QuantityParseError::Number)?;
+    number.checked_mul(1 << shift).ok_or(QuantityParseError::TooLarge)
 }
 
 /// Parses a duration: `1500ms`, `2s`, `1day 12h`.
-pub fn duration(text: &str) -> Result<Duration, InvalidQuantity> {
-    humantime::parse_duration(text).map_err(InvalidQuantity::Duration)
+pub fn duration(text: &str) -> Result<Duration, QuantityParseError> {
+    humantime::parse_duration(text).map_err(QuantityParseError::Duration)
 }
 
 #[cfg(test)]

@@ -21,18 +21,18 @@ const STOPPING: &[(&str, Signal)] = &[
 ];
 /// Signals that a user sends again to end a graceful stop early.
 const URGENT: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
-/// The first urgent signal asks for a graceful stop, and the second insists.
-const URGENT_TO_INSIST: u32 = 2;
+/// The first urgent signal requests a graceful stop, and the second forces the stop.
+const URGENT_TO_FORCE: u32 = 2;
 
-/// Receives the signals that stop a process. Signals that arrive before the first call of [`Signals::next`] are not lost.
+/// Receives the signals that stop a process. Signals that arrive before the first call of [`ShutdownSignals::next`] are not lost.
 #[derive(Debug)]
-pub struct Signals {
+pub struct ShutdownSignals {
     listening: Vec<(&'static str, Signal, unix::Signal)>,
     /// Number of urgent signals so far.
     urgent: u32,
 }
 
-impl Signals {
+impl ShutdownSignals {
     /// Starts to listen. Must be called in a tokio runtime. SIGHUP stays ignored if the process was started with `nohup`. The others
     /// are always received, although shells start background jobs with SIGINT and SIGQUIT ignored.
     pub fn listen() -> io::Result<Self> {
@@ -63,10 +63,10 @@ impl Signals {
         name
     }
 
-    /// Waits until the user insists: until the second SIGTERM, SIGINT or SIGQUIT in all. Others do not count, because a terminal
+    /// Waits until the user forces the stop: until the second SIGTERM, SIGINT or SIGQUIT in all. Others do not count, because a terminal
     /// that closes and init systems send SIGHUP together with another signal, or twice.
-    pub async fn insisted(&mut self) {
-        while self.urgent < URGENT_TO_INSIST {
+    pub async fn forced(&mut self) {
+        while self.urgent < URGENT_TO_FORCE {
             self.next().await;
         }
     }
@@ -90,7 +90,7 @@ mod tests {
     /// One test, because signals reach all listeners in the process.
     #[tokio::test]
     async fn every_stopping_signal_is_received_and_only_a_second_urgent_signal_insists() {
-        let mut signals = Signals::listen().unwrap();
+        let mut signals = ShutdownSignals::listen().unwrap();
         let send = |signal| kill_process(getpid(), signal).unwrap();
         // A test that was started by nohup ignores SIGHUP.
         let received: Vec<_> = signals
@@ -104,17 +104,17 @@ mod tests {
             assert_eq!(signals.next().await, name);
         }
 
-        let mut signals = Signals::listen().unwrap();
+        let mut signals = ShutdownSignals::listen().unwrap();
         for signal in [Signal::HUP, Signal::TERM, Signal::HUP] {
             if received.iter().any(|(_, listening)| *listening == signal) {
                 send(signal);
                 signals.next().await;
             }
         }
-        let early = tokio::time::timeout(Duration::from_millis(20), signals.insisted()).await;
+        let early = tokio::time::timeout(Duration::from_millis(20), signals.forced()).await;
         assert!(early.is_err(), "SIGTERM has arrived once");
         send(Signal::INT);
-        signals.insisted().await;
+        signals.forced().await;
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What differs for a process that systemd runs: its lines have priorities, and some directories may be hidden.
+//! Support for running under systemd: log lines have priorities, and some directories may be hidden.
 
 use std::env;
 use std::io::{self, Write as _};
@@ -27,7 +27,7 @@ pub enum JournalPriority {
     Debug,
 }
 
-/// Where a stream of lines ends.
+/// The destination of log output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogDestination {
     /// The journal of systemd.

@@ -10,10 +10,10 @@ use tokio::sync::watch;
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The time between two measurements with less than [`SCARCE_BYTES`] free. A node stops and resumes appends by them.
-const SCARCE_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two measurements with less than [`LOW_SPACE_BYTES`] free. A node stops and resumes appends by them.
+const LOW_SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// Writers can use up about this much within [`INTERVAL`].
-const SCARCE_BYTES: u64 = 1 << 30;
+const LOW_SPACE_BYTES: u64 = 1 << 30;
 
 /// The space of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,18 +26,18 @@ pub struct VolumeSpace {
 
 /// A volume that is measured regularly. Clones share the measurements.
 #[derive(Debug, Clone, Default)]
-pub struct Volume {
-    shared: Arc<Shared>,
+pub struct VolumeMonitor {
+    shared: Arc<VolumeMonitorInner>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct VolumeMonitorInner {
     /// Absent in tests that need no volume.
     directory: Option<File>,
     space: watch::Sender<VolumeSpace>,
 }
 
-impl Volume {
+impl VolumeMonitor {
     /// Measures the volume with an existing directory, and then regularly on a thread of its own, which a broken volume may
     /// block. The thread ends some time after the last clone was dropped.
     ///
@@ -45,7 +45,7 @@ impl Volume {
     ///
     /// If the directory cannot be opened, or the thread cannot be started.
     pub fn of(directory: &Path) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(VolumeMonitorInner {
             directory: Some(File::open(directory)?),
             space: watch::Sender::default(),
         });
@@ -55,8 +55,8 @@ impl Volume {
         let space = volume.changes();
         thread::Builder::new().name("volume".into()).spawn(move || {
             loop {
-                let is_scarce = space.borrow().free_bytes < SCARCE_BYTES;
-                thread::sleep(if is_scarce { SCARCE_INTERVAL } else { INTERVAL });
+                let is_scarce = space.borrow().free_bytes < LOW_SPACE_BYTES;
+                thread::sleep(if is_scarce { LOW_SPACE_INTERVAL } else { INTERVAL });
                 let Some(shared) = shared.upgrade() else { return };
                 Self { shared }.measure();
             }
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn changes_of_a_volume_are_measured() {
-        let volume = Volume::of(Path::new("/dev/shm")).unwrap();
+        let volume = VolumeMonitor::of(Path::new("/dev/shm")).unwrap();
         let VolumeSpace { bytes, free_bytes } = volume.space();
         assert!(bytes > 0 && free_bytes <= bytes, "{free_bytes} of {bytes}");
     }

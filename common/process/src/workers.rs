@@ -12,9 +12,9 @@ const CPUS_PER_WORKER: usize = 2;
 
 /// A runtime with a worker for every second CPU of the host, and with at most `workers_max` workers.
 ///
-/// A single worker runs tasks in the order in which they were woken: it reads all requests that have arrived before the task that
-/// batches them runs, and produces all answers before the connection writes them. Runtimes with several workers run the task that was
-/// woken last first, so that batches are small; more CPUs make up for that.
+/// A single worker runs tasks in the order in which they were woken: it reads all requests that have arrived before the task that batches
+/// them runs, and produces all responses before the connection writes them. Runtimes with several workers run the task that was woken last
+/// first, so that batches are small; more CPUs make up for that.
 ///
 /// # Errors
 /// If the system cannot start threads.

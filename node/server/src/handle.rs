@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::consensus::Message;
-use raftlog_process::volume::{Volume, VolumeSpace};
+use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Configuration;
@@ -121,7 +121,7 @@ pub(crate) struct Handle {
     commands: mpsc::Sender<Command>,
     published: watch::Receiver<Arc<Status>>,
     leader_commit: LeaderCommit,
-    volume: Volume,
+    volume: VolumeMonitor,
     timings: Timings,
 }
 
@@ -129,7 +129,7 @@ impl Handle {
     pub(crate) fn new(
         commands: mpsc::Sender<Command>,
         published: watch::Receiver<Arc<Status>>,
-        volume: Volume,
+        volume: VolumeMonitor,
     ) -> Self {
         Self {
             commands,

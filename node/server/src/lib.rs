@@ -69,7 +69,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let flags = match Flags::try_parse_from(arguments) {
         Ok(flags) => flags,
-        Err(error) => return exit::refused_flags(&command(), &error),
+        Err(error) => return exit::rejected_flags(&command(), &error),
     };
     if let Some(Command::Recover(flags)) = &flags.command {
         return match recover::recover(flags) {

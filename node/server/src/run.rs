@@ -15,8 +15,8 @@ use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, ConnectionLimiter};
 use raftlog_planted::Planted;
 use raftlog_process::clock;
-use raftlog_process::signals::Signals;
-use raftlog_process::volume::Volume;
+use raftlog_process::signals::ShutdownSignals;
+use raftlog_process::volume::VolumeMonitor;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::retain_all::RetainAll;
 use raftlog_storage::{
@@ -95,7 +95,8 @@ struct Listeners {
 
 /// Runs until a signal arrives; the error is one line for the user.
 pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()> {
-    let mut signals = Signals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
+    let mut signals =
+        ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
     let config = Arc::new(config);
     let (security, guard) = open_guard(&config)?;
     let (node, disk) = tokio::select! {
@@ -119,7 +120,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
             tracing::info!("Node {} stops: {signal}", config.node);
             tokio::select! {
                 stopped = running.stop_gracefully() => stopped,
-                () = signals.insisted() => Ok(()),
+                () = signals.forced() => Ok(()),
             }
         }
     };
@@ -432,7 +433,7 @@ fn start_engine(
         .map_err(|error| anyhow!("cannot start the disk thread: {error}"))?;
     let (commands, inputs) = mpsc::channel(COMMANDS_MAX);
     let (published, watch) = watch::channel(Arc::new(node.status(clock::now())));
-    let volume = Volume::of(&config.data_dir).map_err(|error| {
+    let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {
         anyhow!(
             "cannot measure the volume of {}: {error}",
             config.data_dir.display()

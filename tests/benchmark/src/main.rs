@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
 use processes::stateless::Stateless;
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use state_machine::InMemory;
 
 use crate::cases::{
@@ -95,7 +95,7 @@ fn main() -> ExitCode {
 fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("cannot start threads; see ulimit -u")?;
     let result = runtime.block_on(async {
-        let mut signals = Signals::listen().context("cannot listen for signals")?;
+        let mut signals = ShutdownSignals::listen().context("cannot listen for signals")?;
         tokio::select! {
             result = work => result,
             signal = signals.next() => bail!("stopped by {signal}"),

@@ -16,7 +16,7 @@ use std::{
 use clap::Args;
 use raftlog_client::{Client, Endpoint, Options};
 use raftlog_net::address;
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_telemetry::{
     http,
     logging::{self, Logging},
@@ -72,8 +72,8 @@ pub(crate) struct DevArgs {
 }
 
 pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
-    let mut signals =
-        Signals::listen().map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
+    let mut signals = ShutdownSignals::listen()
+        .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}")))?;
     let logging = logging::init_quiet().map_err(CliError::failed)?;
     let service = raftlog_trace::Service {
         name: "raftctl-dev",
@@ -121,7 +121,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), CliError> {
         drop(stop);
         tokio::select! {
             result = serving => end.and(result),
-            () = signals.insisted() => end,
+            () = signals.forced() => end,
         }
     };
     if let Some((mut child, group)) = machine {

@@ -42,7 +42,7 @@ pub(super) fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let flags = match Flags::try_parse_from(args) {
         Ok(flags) => flags,
-        Err(error) => return exit::refused_flags(&command(), &error),
+        Err(error) => return exit::rejected_flags(&command(), &error),
     };
     let config = match Config::from_flags(flags, &hostname::hostname()) {
         Ok(config) => config,

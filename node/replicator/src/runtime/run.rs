@@ -14,8 +14,8 @@ use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::Limits;
 use raftlog_history::{Executions, Kept, LogConfig, fork};
 use raftlog_net::listener::{self, ConnectionLimiter};
-use raftlog_process::signals::Signals;
-use raftlog_process::volume::Volume;
+use raftlog_process::signals::ShutdownSignals;
+use raftlog_process::volume::VolumeMonitor;
 use raftlog_storage::retain_all::{RetainAll, Warning};
 use raftlog_storage::{
     Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError,
@@ -60,7 +60,8 @@ pub(super) async fn run(
     // Another process may wait for this lock, and needs the ports and sockets as well. So it is released
     // last.
     let _lock = disk.lock();
-    let mut signals = Signals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
+    let mut signals =
+        ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so
     // that clients go elsewhere.
     drop(Listeners::bind(&config).await?);
@@ -127,7 +128,7 @@ pub(super) async fn run(
     let executor = Executor::start(setup, &core, &mut registry)?;
     let executor_status = executor.task_status();
     let hashes = executor.hashes();
-    let volume = Volume::of(&config.data_dir).map_err(|error| {
+    let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {
         anyhow!(
             "cannot measure the volume of {}: {error}",
             config.data_dir.display()
@@ -237,7 +238,7 @@ pub(super) async fn run(
 /// the data directory.
 fn start_disk_thread(
     disk: FileDisk,
-    volume: Volume,
+    volume: VolumeMonitor,
 ) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLost>)> {
     let (completed, completions) = mpsc::channel(DiskThread::QUEUED_OPS_MAX);
     let (report_loss, lost) = oneshot::channel();

@@ -11,7 +11,7 @@ use anyhow::bail;
 use raftlog_application::Replica;
 use raftlog_application::consensus::{Body, Message};
 use raftlog_process::clock;
-use raftlog_process::volume::{Volume, VolumeSpace};
+use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::Capacity;
 use raftlog_raft::ids::{MemberId, NodeNumber};
@@ -66,7 +66,7 @@ pub(crate) struct Edges {
     pub(crate) leader_commit: LeaderCommit,
     pub(crate) timings: Timings,
     pub(crate) metrics: Metrics,
-    pub(crate) volume: Volume,
+    pub(crate) volume: VolumeMonitor,
 }
 
 /// The task's state.

@@ -174,7 +174,7 @@ fn peer_in(current: &Configuration, previous: &Configuration, id: MemberId) -> O
 
 #[cfg(test)]
 mod tests {
-    use raftlog_process::volume::Volume;
+    use raftlog_process::volume::VolumeMonitor;
     use raftlog_raft::ids::LogIndex;
     use tokio::sync::watch;
 
@@ -202,7 +202,7 @@ mod tests {
     async fn removed_member_receives_messages_until_the_next_configuration() {
         let (commands, _core) = mpsc::channel(100);
         let (_publisher, published) = watch::channel(Arc::new(follower()));
-        let core = Handle::new(commands, published, Volume::default());
+        let core = Handle::new(commands, published, VolumeMonitor::default());
         let metrics = Metrics::default();
         let mut outbox = Outbox::new(core, Arc::default(), metrics, Duration::from_secs(1));
         let mut queues_after = |configuration: &Arc<Configuration>| -> Vec<u64> {

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use indicatif::ProgressBar;
 use raftlog_archive::{ArchiveStore, ArchiverConfig, ArchiverEvent, ClusterArchiver};
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::systemd::{JournalPriority, LogDestination};
 use serde::Serialize;
 
@@ -58,8 +58,8 @@ pub(super) fn announce(common: &CommandContext, arguments: &ArchiveArgs) -> Resu
     output.flush()
 }
 
-pub(super) fn signals() -> Result<Signals, CliError> {
-    Signals::listen()
+pub(super) fn signals() -> Result<ShutdownSignals, CliError> {
+    ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn archive(
     common: &CommandContext,
     store: &ArchiveStore,
     arguments: &ArchiveArgs,
-    signals: &mut Signals,
+    signals: &mut ShutdownSignals,
     note: &mut dyn FnMut(&ArchiverEvent),
 ) -> Result<(), CliError> {
     raftlog_process::heap::reuse_blocks(REUSED_BLOCK_BYTES);

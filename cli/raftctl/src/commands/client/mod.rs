@@ -13,7 +13,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use clap::Args;
 use raftlog_client::{Client, Committed, Error, Options, Submission};
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_proto::reason;
 use raftlog_telemetry::logging::LogFormat;
 use tokio::time::MissedTickBehavior;
@@ -62,7 +62,7 @@ fn client_id(text: &str) -> anyhow::Result<String> {
 
 /// Submits operations until `--count` is reached or a signal arrives.
 pub(crate) async fn run(common: &CommandContext, arguments: &ClientArgs) -> Result<(), CliError> {
-    let mut signals = Signals::listen()
+    let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let options = Options {
         follow_leader: false,

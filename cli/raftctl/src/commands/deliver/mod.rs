@@ -11,7 +11,7 @@ use raftlog_delivery::{
 };
 use raftlog_health::DeliverProblemKind;
 use raftlog_net::listener::ConnectionLimiter;
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_proto::reason;
 use raftlog_push::{PushWorkerConfig, PushWorkerMonitor, is_temporary};
 use raftlog_telemetry::http;
@@ -65,7 +65,7 @@ async fn serve(
     endpoint: &impl DeliveryEndpoint,
     check_files: impl AsyncFn() -> anyhow::Result<()>,
 ) -> Result<(), CliError> {
-    let mut signals = Signals::listen()
+    let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let progress = DeliverProgressBar::start(common.output)?;
     arguments.declaration.warn_of_wildcards();
@@ -84,7 +84,7 @@ async fn serve(
         let signal = signals.next().await;
         is_stopping.send_replace(true);
         tracing::info!("stopping at {signal}");
-        signals.insisted().await;
+        signals.forced().await;
     };
     tokio::select! {
         ended = Box::pin(work(common, arguments, endpoint, check_files, &monitor, &is_stopping)) => ended?,

@@ -33,7 +33,7 @@ use std::{
 
 use clap::Args;
 use raftlog_client::{Client, Error};
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 
 use crate::{common::CommandContext, failure::CliError, flags::duration};
 use formats::ImportFormat;
@@ -65,7 +65,7 @@ pub(crate) struct ImportArgs {
 pub(crate) async fn run(common: &CommandContext, arguments: &ImportArgs) -> Result<(), CliError> {
     let file = Arc::new(reader::open(&arguments.file)?);
     let client = common.client_with_timeout(arguments.timeout)?;
-    let mut signals = Signals::listen()
+    let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let progress = RefCell::new(ImportProgress::new(&file, arguments));
     let ended = tokio::select! {

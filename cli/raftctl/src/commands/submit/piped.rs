@@ -19,7 +19,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::{
     APPEND_OPERATIONS_MAX, Answered, Client, Error, OperationReceiver, OperationSender, Session,
 };
-use raftlog_process::signals::Signals;
+use raftlog_process::signals::ShutdownSignals;
 use raftlog_proto::OPERATION_BYTES_MAX;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -107,7 +107,7 @@ pub(super) async fn run(
     options: &AppendFlags,
 ) -> Result<(), CliError> {
     let session = client.open_session().await?;
-    let mut signals = Signals::listen()
+    let mut signals = ShutdownSignals::listen()
         .map_err(|error| CliError::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
     let exclusion = progress_bar();
     let tally = RefCell::new(SubmitProgress::default());
@@ -217,7 +217,7 @@ async fn pump(
     mut receiver: OperationReceiver,
     tally: &RefCell<SubmitProgress>,
     exclusion: &ProgressBar,
-    signals: &mut Signals,
+    signals: &mut ShutdownSignals,
 ) -> Result<Option<&'static str>, Error> {
     let receiving = async {
         while let Some(answered) = receiver.next().await {
@@ -287,7 +287,7 @@ impl LineGroupAppender<'_> {
         session: &Session,
         tally: &RefCell<SubmitProgress>,
         exclusion: &ProgressBar,
-        signals: &mut Signals,
+        signals: &mut ShutdownSignals,
     ) -> Result<Result<Option<&'static str>, Error>, CliError> {
         loop {
             let group = tokio::select! {

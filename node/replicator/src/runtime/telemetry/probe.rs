@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use raftlog_access::AccessGuard;
 use raftlog_access::status::{hide_hashes, hide_in_executor};
-use raftlog_process::volume::Volume;
+use raftlog_process::volume::VolumeMonitor;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_telemetry::http::{Probe, ProbeResult};
@@ -116,7 +116,7 @@ pub(in crate::runtime) struct ReplicatorProbe {
     pub(in crate::runtime) metrics: Metrics,
     pub(in crate::runtime) watchers: Watchers,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
-    pub(in crate::runtime) volume: Volume,
+    pub(in crate::runtime) volume: VolumeMonitor,
     pub(in crate::runtime) registry: Registry,
     pub(in crate::runtime) guard: AccessGuard,
 }
