@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::compression;
 use crate::corruption::ChunkCorruption;
@@ -89,7 +89,7 @@ pub struct BlockOperationIter {
 }
 
 impl Iterator for BlockOperationIter {
-    type Item = Result<Operation, ChunkCorruption>;
+    type Item = Result<LogOperation, ChunkCorruption>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let last = self.block.last;

@@ -1,8 +1,8 @@
 //! Builds a chunk. It will be the only copy of its operations, so each block is decoded again and compared with them.
 
 use bytes::Bytes;
-use raftlog_replicate_log::erasure::Mask;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::erasure::ErasureMask;
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use crate::block::{BLOCK_BYTES, BLOCK_BYTES_MAX, BLOCK_OPERATIONS_MAX, ChunkBlock};
 use crate::compression;
@@ -24,7 +24,7 @@ pub struct ChunkBuilder {
     operations: usize,
     /// The records of the open block, and their operations.
     records: Vec<u8>,
-    originals: Vec<Operation>,
+    originals: Vec<LogOperation>,
     previous: RecordDeltaBase,
 }
 
@@ -73,7 +73,7 @@ impl ChunkBuilder {
     }
 
     /// Adds the next operation to a chunk that is not full. If it does not continue the hashes, this or a later call fails.
-    pub fn push(&mut self, operation: Operation) -> Result<(), ChunkCorruption> {
+    pub fn push(&mut self, operation: LogOperation) -> Result<(), ChunkCorruption> {
         assert!(!self.is_full(), "a full chunk takes no operation");
         self.add(operation);
         if self.records.len() >= BLOCK_BYTES || self.originals.len() == BLOCK_OPERATIONS_MAX {
@@ -118,7 +118,7 @@ impl ChunkBuilder {
         Ok(chunk.into())
     }
 
-    fn add(&mut self, operation: Operation) {
+    fn add(&mut self, operation: LogOperation) {
         self.previous.put(&operation, &mut self.records);
         self.originals.push(operation);
     }
@@ -149,7 +149,7 @@ impl ChunkBuilder {
 
 /// A chunk with the same positions and blocks, in which the selected operations are tombstones. `None` if the mask is already applied to
 /// the chunk.
-pub fn rewrite(chunk: &Bytes, mask: &Mask) -> Result<Option<Bytes>, ChunkCorruption> {
+pub fn rewrite(chunk: &Bytes, mask: &ErasureMask) -> Result<Option<Bytes>, ChunkCorruption> {
     let (head, blocks) = table::verify(chunk)?;
     let mut builder = ChunkBuilder::after(head.before);
     let mut has_changed = false;

@@ -28,7 +28,7 @@ mod table;
 mod tests;
 
 use bytes::Bytes;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 pub use block::{BlockOperationIter, ChunkBlock};
 pub use builder::{ChunkBuilder, rewrite};
@@ -38,7 +38,7 @@ pub use table::{
 };
 
 /// Reads the chunk with which `bytes` begin. [`ChunkHeader::bytes`] says where it ends.
-pub fn decode(bytes: &Bytes) -> Result<(ChunkHeader, Vec<Operation>), ChunkCorruption> {
+pub fn decode(bytes: &Bytes) -> Result<(ChunkHeader, Vec<LogOperation>), ChunkCorruption> {
     let (head, blocks) = verify(bytes)?;
     let mut operations = Vec::new();
     for block in blocks {

@@ -23,8 +23,8 @@ use raftlog_application::attributes::{
 };
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::Term;
-use raftlog_replicate_log::erasure::STUB_DATA;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::erasure::TOMBSTONE_DATA;
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
@@ -74,7 +74,7 @@ impl RecordDeltaBase {
         }
     }
 
-    pub(crate) fn put(&mut self, operation: &Operation, out: &mut Vec<u8>) {
+    pub(crate) fn put(&mut self, operation: &LogOperation, out: &mut Vec<u8>) {
         let kind =
             bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_TOMBSTONE, operation.is_erased);
         encode_varint(kind, out);
@@ -91,16 +91,16 @@ impl RecordDeltaBase {
         self.advance(operation);
     }
 
-    pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<Operation, ChunkRecordError> {
+    pub(crate) fn get(&mut self, from: &mut Bytes) -> Result<LogOperation, ChunkRecordError> {
         let kind = get_number(from)?;
         if kind & !(HAS_ATTRIBUTES | IS_TOMBSTONE) != 0 {
             return Err(ChunkRecordError::Flags);
         }
-        let mut operation = Operation {
+        let mut operation = LogOperation {
             index: self.position.index + 1,
             term: Term(self.position.term.0.wrapping_add(get_number(from)?)),
             running_hash: 0,
-            data: Bytes::from_static(STUB_DATA),
+            data: Bytes::from_static(TOMBSTONE_DATA),
             attributes: None,
             is_erased: kind & IS_TOMBSTONE != 0,
         };
@@ -123,7 +123,7 @@ impl RecordDeltaBase {
         Ok(operation)
     }
 
-    fn advance(&mut self, operation: &Operation) {
+    fn advance(&mut self, operation: &LogOperation) {
         self.position = operation.position();
         if let Some(attributes) = &operation.attributes {
             self.attributes.time = attributes.time;

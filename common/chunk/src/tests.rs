@@ -2,7 +2,7 @@ use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OperationPosition;
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_time::UnixMicros;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -11,7 +11,7 @@ use super::*;
 use crate::block::BLOCK_BYTES_MAX;
 
 /// A log with these data. Operations have attributes from the third on.
-fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<Operation> {
+fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<LogOperation> {
     let mut previous = OperationPosition::default();
     let next = |data: Vec<u8>| {
         let index = previous.index.0 + 1;
@@ -23,7 +23,7 @@ fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<Operation> {
             hash: 0,
         };
         attributes.hash = attributes.expected_hash(previous.attributes_hash);
-        let mut operation = Operation {
+        let mut operation = LogOperation {
             index: OperationIndex(index),
             term: Term(1 + index / 10),
             running_hash: 0,
@@ -38,12 +38,12 @@ fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<Operation> {
     data.into_iter().map(next).collect()
 }
 
-fn orders(count: usize) -> Vec<Operation> {
+fn orders(count: usize) -> Vec<LogOperation> {
     log((0..count).map(|number| format!("{number:>400}").into_bytes()))
 }
 
 /// A chunk with as many of the operations as fit.
-fn chunk(operations: &[Operation]) -> Result<Bytes, ChunkCorruption> {
+fn chunk(operations: &[LogOperation]) -> Result<Bytes, ChunkCorruption> {
     let mut builder = ChunkBuilder::after(OperationPosition::default());
     for operation in operations {
         if !builder.is_full() {
@@ -140,9 +140,9 @@ fn operations_that_would_read_differently_make_no_chunk() {
 fn a_stub_keeps_its_position_and_later_hashes_continue_from_it() {
     let mut written = orders(3_000);
     let old = chunk(&written).unwrap();
-    let mask = mask_of(Erasure {
+    let mask = mask_of(ErasureSelection {
         indexes: [1, 5, 3_000].into(),
-        ..Erasure::default()
+        ..ErasureSelection::default()
     });
     let new = rewrite(&old, &mask).unwrap().unwrap();
     assert!(mask.apply(&mut written));
@@ -154,9 +154,9 @@ fn a_stub_keeps_its_position_and_later_hashes_continue_from_it() {
 #[test]
 fn a_full_chunk_has_room_for_stubs_that_are_longer_than_their_operations() {
     let old = chunk(&log(vec![vec![0]; 600_000])).unwrap();
-    let mask = mask_of(Erasure {
+    let mask = mask_of(ErasureSelection {
         prefixes: ["orders/".to_owned()].into(),
-        ..Erasure::default()
+        ..ErasureSelection::default()
     });
     let new = rewrite(&old, &mask).unwrap().unwrap();
     let (head, operations) = decode(&new).unwrap();
@@ -164,8 +164,8 @@ fn a_full_chunk_has_room_for_stubs_that_are_longer_than_their_operations() {
     assert!(new.len() > old.len() && operations[2..].iter().all(|operation| operation.is_erased));
 }
 
-fn mask_of(selection: Erasure) -> Mask {
-    Mask::from_iter([&Erasure {
+fn mask_of(selection: ErasureSelection) -> ErasureMask {
+    ErasureMask::from_iter([&ErasureSelection {
         from: 1,
         through: u64::MAX,
         ..selection

@@ -10,7 +10,7 @@ use raftlog_application::table::Changes;
 use raftlog_proto::v1::{self, consumers_control::Event};
 use raftlog_time::UnixMicros;
 
-use crate::Malformed;
+use crate::MalformedReplicationMessage;
 
 /// A message about consumers from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,10 +23,10 @@ pub enum ConsumersControl {
     Committed,
     /// Whether the log or a disk is too full for checkpoints. False at the beginning of an epoch.
     Full(bool),
-    /// The node is about to hand over its leadership, and waits briefly for the last checkpoint.
+    /// The node is about to transfer its leadership, and waits briefly for the last checkpoint.
     Handover,
-    /// The time of the log. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
-    /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
+    /// The log time. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
+    /// [`CommandExit`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
     LogTime(UnixMicros),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
@@ -34,12 +34,12 @@ pub enum ConsumersControl {
 
 /// The changes since the previous checkpoint of the epoch, or since its beginning. One is unconfirmed at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checkpoint {
+pub struct EpochCheckpoint {
     /// The node ignores the checkpoints of earlier epochs.
     pub epoch: u64,
     /// Empty only in the last checkpoint.
     pub changes: Arc<Changes>,
-    /// It ends the answer to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it unasked.
+    /// It ends the response to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it without a request.
     pub is_last: bool,
 }
 
@@ -57,11 +57,11 @@ impl ConsumersControl {
         v1::ConsumersControl { event: Some(event) }
     }
 
-    pub(crate) fn decode(control: v1::ConsumersControl) -> Result<Self, Malformed> {
+    pub(crate) fn decode(control: v1::ConsumersControl) -> Result<Self, MalformedReplicationMessage> {
         Ok(
             match control
                 .event
-                .ok_or(Malformed("a message about consumers is empty"))?
+                .ok_or(MalformedReplicationMessage("a message about consumers is empty"))?
             {
                 Event::Load(part) => Self::Load(decode(part)?),
                 Event::Begin(epoch) => Self::Begin(epoch),
@@ -75,7 +75,7 @@ impl ConsumersControl {
     }
 }
 
-impl Checkpoint {
+impl EpochCheckpoint {
     pub(crate) fn encode(self) -> v1::ConsumersCheckpoint {
         v1::ConsumersCheckpoint {
             epoch: self.epoch,
@@ -84,7 +84,7 @@ impl Checkpoint {
         }
     }
 
-    pub(crate) fn decode(checkpoint: v1::ConsumersCheckpoint) -> Result<Self, Malformed> {
+    pub(crate) fn decode(checkpoint: v1::ConsumersCheckpoint) -> Result<Self, MalformedReplicationMessage> {
         Ok(Self {
             epoch: checkpoint.epoch,
             changes: decode(checkpoint.changes)?,
@@ -99,9 +99,9 @@ fn encode(changes: &Changes) -> Bytes {
     encoded.into()
 }
 
-fn decode(mut encoded: Bytes) -> Result<Arc<Changes>, Malformed> {
+fn decode(mut encoded: Bytes) -> Result<Arc<Changes>, MalformedReplicationMessage> {
     let changes = Changes::decode(&mut encoded).ok().filter(|_| encoded.is_empty());
-    changes
-        .map(Arc::new)
-        .ok_or(Malformed("the changes of the table of consumers are invalid"))
+    changes.map(Arc::new).ok_or(MalformedReplicationMessage(
+        "the changes of the table of consumers are invalid",
+    ))
 }

@@ -4,9 +4,9 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::{InvalidRecord, Operation};
+use crate::{LogOperation, OperationDecodeError};
 
-/// A replicator answers a member that copies history with operations of about this [weight](Operation::weight) at most.
+/// Approximate limit on the [weight](LogOperation::weight) of the operations in one response to a member that copies history.
 pub const COPIED_BYTES_MAX: usize = 1 << 20;
 
 const LENGTH_BYTES: usize = size_of::<u32>();
@@ -18,7 +18,7 @@ pub struct CopiedOperations {
     pub first: OperationIndex,
     /// The last operation.
     pub last: OperationIndex,
-    /// The commit index of the source. The operations obey all erasures up to it.
+    /// The commit index of the source. All erasures up to it are applied to the operations.
     pub source_commit: OperationIndex,
     /// The copy continues, so the receiver commits only whole submissions. Its own node sets this.
     pub more_follow: bool,
@@ -29,7 +29,7 @@ pub struct CopiedOperations {
 
 impl CopiedOperations {
     /// The receiver need not apply the erasures up to this index.
-    pub fn obeys_through(&self) -> OperationIndex {
+    pub fn erasures_applied_through(&self) -> OperationIndex {
         if self.is_audited {
             self.source_commit
         } else {
@@ -38,8 +38,8 @@ impl CopiedOperations {
     }
 
     /// Encodes the operations that a replicator with this commit index has read.
-    pub fn new(operations: &[Operation], source_commit: OperationIndex) -> Self {
-        let mut records = Vec::with_capacity(operations.iter().map(Operation::weight).sum());
+    pub fn new(operations: &[LogOperation], source_commit: OperationIndex) -> Self {
+        let mut records = Vec::with_capacity(operations.iter().map(LogOperation::weight).sum());
         for operation in operations {
             let start = records.len();
             records.put_u32_le(0);
@@ -63,22 +63,22 @@ impl CopiedOperations {
         self.last.since(self.first.saturating_sub(1))
     }
 
-    /// A little more than the [weight](Operation::weight) of the operations.
+    /// A little more than the [weight](LogOperation::weight) of the operations.
     pub fn weight(&self) -> u64 {
-        let fixed = self.count().saturating_mul(size_of::<Operation>() as u64);
+        let fixed = self.count().saturating_mul(size_of::<LogOperation>() as u64);
         fixed.saturating_add(self.records.len() as u64)
     }
 
     /// Decodes the operations, which share one buffer.
-    pub fn unpack(&self) -> Result<Vec<Operation>, InvalidRecord> {
+    pub fn unpack(&self) -> Result<Vec<LogOperation>, OperationDecodeError> {
         let mut rest = self.records.clone();
         let mut operations = Vec::new();
         for _ in 0..self.count() {
             let length = rest.try_get_u32_le().map_or(usize::MAX, |length| length as usize);
             if length > rest.len() {
-                return Err(InvalidRecord::CutShort);
+                return Err(OperationDecodeError::Truncated);
             }
-            operations.push(Operation::decode(rest.split_to(length))?);
+            operations.push(LogOperation::decode(rest.split_to(length))?);
         }
         Ok(operations)
     }

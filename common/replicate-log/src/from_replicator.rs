@@ -9,7 +9,8 @@ use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    Cause, Checkpoint, KeptHistory, Malformed, OperationPosition, Outputs, ParkingReport, StateSnapshot,
+    EpochCheckpoint, MalformedReplicationMessage, NotExecutedReason, OperationPosition, OutputBatch,
+    ParkedSetReport, RetainedHistory, StateSnapshot,
 };
 
 /// Maximum size of a chunk of a snapshot, in bytes.
@@ -22,36 +23,35 @@ const MESSAGE_BYTES_MAX: usize = 1_024;
 /// A message from a replicator to its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromReplicator {
-    /// The replicator's position; answered by [`ToReplicator::Start`](crate::ToReplicator::Start). It is the
-    /// first message, and is repeated after the replicator has restored a snapshot while its log went
-    /// further.
-    Position(Position),
+    /// The replicator's position; the response is [`ToReplicator::Start`](crate::ToReplicator::Start). It is the first message, and is
+    /// repeated after the replicator has restored a snapshot while its log went further.
+    Position(ReplicatorPosition),
     /// The replicator's progress.
-    Progress(Progress),
+    Progress(ReplicatorProgress),
     /// The status of its executor.
     Executor(Box<ExecutorStatus>),
-    /// The parked set that the leader's replicator has arrived at. Only sent after [`ToReplicator::Parking`](crate::ToReplicator::Parking).
-    Parking(ParkingReport),
+    /// The current parked set of the leader's replicator. Only sent after [`ToReplicator::Parking`](crate::ToReplicator::Parking).
+    Parking(ParkedSetReport),
     /// The changes in the table of consumers.
-    Checkpoint(Checkpoint),
+    Checkpoint(EpochCheckpoint),
     /// The next outputs of the state machine.
-    Outputs(Outputs),
-    /// A client of the replicator needs a read index; answered by
-    /// [`ToReplicator::ReadAnswer`](crate::ToReplicator::ReadAnswer).
+    Outputs(OutputBatch),
+    /// A client of the replicator needs a read index; the response is
+    /// [`ToReplicator::ReadIndexResponse`](crate::ToReplicator::ReadIndexResponse).
     ReadIndex {
         /// The replicator's number for the request.
         id: u64,
     },
-    /// The answer to [`ToReplicator::Query`](crate::ToReplicator::Query).
-    QueryAnswer {
+    /// The response to [`ToReplicator::Query`](crate::ToReplicator::Query).
+    QueryResponse {
         /// The query's ID.
         id: u64,
-        /// The last executed operation at the time of the answer.
+        /// The last executed operation at the time of the response.
         index: OperationIndex,
         /// The term of that operation.
         term: Term,
         /// At most [`RESULT_BYTES_MAX`] long.
-        result: Result<Bytes, QueryRefused>,
+        result: Result<Bytes, ExecutorQueryRejection>,
     },
     /// Results that [`ToReplicator::ResultsWanted`](crate::ToReplicator::ResultsWanted) asked for.
     Results(Vec<OperationResult>),
@@ -62,7 +62,7 @@ pub enum FromReplicator {
 /// The state of a replicator's log when a stream opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct Position {
+pub struct ReplicatorPosition {
     /// Absent for a replicator that has never met a node.
     pub cluster_id: Option<ClusterId>,
     /// The member that it was last paired with.
@@ -96,7 +96,7 @@ pub struct Position {
     pub directory_level: Option<FeatureLevel>,
 }
 
-impl Position {
+impl ReplicatorPosition {
     /// The last operation before the log.
     pub fn log_begins_after(&self) -> OperationIndex {
         self.first_index.checked_sub(1).unwrap_or(self.last.index)
@@ -105,7 +105,7 @@ impl Position {
 
 /// The progress of a replicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Progress {
+pub struct ReplicatorProgress {
     /// The last operation in the log.
     pub last_index: OperationIndex,
     /// The last operation known to be committed.
@@ -123,18 +123,18 @@ pub struct Progress {
     pub disk_full: bool,
     /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
     pub wake_at: Option<UnixMicros>,
-    /// The version of the [`ParkingReport`] that belongs to the durable executed index; 0 if the replicator sends none.
+    /// The version of the [`ParkedSetReport`] that belongs to the durable executed index; 0 if the replicator sends none.
     pub parking_version: u64,
     /// The number of the state machine's newest output; 0 if it has none, or is not connected.
     pub last_output: u64,
     /// Present once the replicator's promise to keep all operations is on its disk.
-    pub history: Option<KeptHistory>,
+    pub history: Option<RetainedHistory>,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotChunk {
-    /// The ID of the order that this answers.
+    /// The ID of the request for the snapshot.
     pub id: u64,
     /// Describes the whole snapshot. Present only in the first chunk.
     pub snapshot: Option<StateSnapshot>,
@@ -151,25 +151,25 @@ pub struct OperationResult {
     pub index: OperationIndex,
     /// At most [`RESULT_BYTES_MAX`] long; absent if the executor has no result, or no longer.
     pub result: Option<Bytes>,
-    /// Whether the operation was given up instead of executed; absent if that is unknown.
+    /// Whether the operation was skipped instead of executed; absent if that is unknown.
     pub skipped: Option<bool>,
     /// Absent if the operation was executed, and from replicators of earlier versions.
-    pub not_executed: Option<Cause>,
+    pub not_executed: Option<NotExecutedReason>,
 }
 
 /// Why an executor has no result for a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueryRefused {
-    /// The kind of refusal.
-    pub why: WhyRefused,
+pub struct ExecutorQueryRejection {
+    /// The kind of rejection.
+    pub why: QueryRejectionKind,
     /// One line for users.
     pub message: String,
 }
 
-/// Kinds of [`QueryRefused`].
+/// Kinds of [`ExecutorQueryRejection`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhyRefused {
-    /// The executor is busy or away.
+pub enum QueryRejectionKind {
+    /// The executor is busy or unavailable.
     Busy,
     /// The executor does not support the query.
     Invalid,
@@ -204,7 +204,7 @@ impl FromReplicator {
             Self::Checkpoint(checkpoint) => Message::Checkpoint(checkpoint.encode()),
             Self::Outputs(outputs) => Message::Outputs(outputs.encode()),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
-            Self::QueryAnswer {
+            Self::QueryResponse {
                 id,
                 index,
                 term,
@@ -238,14 +238,13 @@ impl FromReplicator {
     }
 
     /// Checks a received message. Long texts for users are truncated.
-    pub fn decode(response: ReplicateLogResponse) -> Result<Self, Malformed> {
+    pub fn decode(response: ReplicateLogResponse) -> Result<Self, MalformedReplicationMessage> {
         Ok(
-            match response
-                .message
-                .ok_or(Malformed("the message is empty, or of a newer version"))?
-            {
-                Message::Position(position) => Self::Position(Position::decode(&position)),
-                Message::Progress(progress) => Self::Progress(Progress {
+            match response.message.ok_or(MalformedReplicationMessage(
+                "the message is empty, or of a newer version",
+            ))? {
+                Message::Position(position) => Self::Position(ReplicatorPosition::decode(&position)),
+                Message::Progress(progress) => Self::Progress(ReplicatorProgress {
                     last_index: OperationIndex(progress.last_index),
                     commit_index: OperationIndex(progress.commit_index),
                     executed_index: OperationIndex(progress.executed_index),
@@ -259,30 +258,32 @@ impl FromReplicator {
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
-                Message::Parking(report) => Self::Parking(ParkingReport::decode(report)?),
-                Message::Checkpoint(checkpoint) => Self::Checkpoint(Checkpoint::decode(checkpoint)?),
-                Message::Outputs(outputs) => Self::Outputs(Outputs::decode(outputs)?),
+                Message::Parking(report) => Self::Parking(ParkedSetReport::decode(report)?),
+                Message::Checkpoint(checkpoint) => Self::Checkpoint(EpochCheckpoint::decode(checkpoint)?),
+                Message::Outputs(outputs) => Self::Outputs(OutputBatch::decode(outputs)?),
                 Message::History(_) => {
-                    return Err(Malformed("a request for history is not for the node's core"));
+                    return Err(MalformedReplicationMessage(
+                        "a request for history is not for the node's core",
+                    ));
                 }
                 Message::ReadIndex(request) => Self::ReadIndex { id: request.id },
                 Message::Query(answer) if answer.result.len() > RESULT_BYTES_MAX => {
-                    return Err(Malformed("the result of a query is too long"));
+                    return Err(MalformedReplicationMessage("the result of a query is too long"));
                 }
-                Message::Query(answer) => Self::QueryAnswer {
+                Message::Query(answer) => Self::QueryResponse {
                     id: answer.id,
                     index: OperationIndex(answer.index),
                     term: Term(answer.term),
                     result: match answer.refused {
                         None => Ok(answer.result),
-                        Some(refused) => Err(QueryRefused::decode(refused)),
+                        Some(refused) => Err(ExecutorQueryRejection::decode(refused)),
                     },
                 },
                 Message::Results(v1::Results { results }) => {
                     Self::Results(results.into_iter().map(OperationResult::decode).collect())
                 }
                 Message::Snapshot(chunk) if chunk.data.len() > CHUNK_BYTES_MAX => {
-                    return Err(Malformed("a chunk of a snapshot is too long"));
+                    return Err(MalformedReplicationMessage("a chunk of a snapshot is too long"));
                 }
                 Message::Snapshot(chunk) => Self::Snapshot(SnapshotChunk {
                     id: chunk.id,
@@ -298,7 +299,7 @@ impl FromReplicator {
     }
 }
 
-impl Position {
+impl ReplicatorPosition {
     fn encode(self) -> v1::Position {
         v1::Position {
             cluster_id: self.cluster_id.map_or(0, ClusterId::get),
@@ -350,7 +351,7 @@ impl OperationResult {
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
             skipped: self.skipped,
-            not_executed: self.not_executed.map(Cause::encode),
+            not_executed: self.not_executed.map(NotExecutedReason::encode),
         }
     }
 
@@ -361,18 +362,18 @@ impl OperationResult {
             index: OperationIndex(result.index),
             result: is_available.then_some(result.result),
             skipped: result.skipped,
-            not_executed: result.not_executed.map(Cause::decode),
+            not_executed: result.not_executed.map(NotExecutedReason::decode),
         }
     }
 }
 
-impl QueryRefused {
+impl ExecutorQueryRejection {
     fn encode(self) -> v1::QueryRefused {
         let why = match self.why {
-            WhyRefused::Busy => v1::QueryRefusal::Busy,
-            WhyRefused::Invalid => v1::QueryRefusal::Invalid,
-            WhyRefused::OutOfRange => v1::QueryRefusal::OutOfRange,
-            WhyRefused::TooLong => v1::QueryRefusal::TooLong,
+            QueryRejectionKind::Busy => v1::QueryRefusal::Busy,
+            QueryRejectionKind::Invalid => v1::QueryRefusal::Invalid,
+            QueryRejectionKind::OutOfRange => v1::QueryRefusal::OutOfRange,
+            QueryRejectionKind::TooLong => v1::QueryRefusal::TooLong,
         };
         v1::QueryRefused {
             why: why.into(),
@@ -382,10 +383,10 @@ impl QueryRefused {
 
     fn decode(refused: v1::QueryRefused) -> Self {
         let why = match refused.why() {
-            v1::QueryRefusal::Busy => WhyRefused::Busy,
-            v1::QueryRefusal::Invalid => WhyRefused::Invalid,
-            v1::QueryRefusal::OutOfRange => WhyRefused::OutOfRange,
-            v1::QueryRefusal::TooLong => WhyRefused::TooLong,
+            v1::QueryRefusal::Busy => QueryRejectionKind::Busy,
+            v1::QueryRefusal::Invalid => QueryRejectionKind::Invalid,
+            v1::QueryRefusal::OutOfRange => QueryRejectionKind::OutOfRange,
+            v1::QueryRefusal::TooLong => QueryRejectionKind::TooLong,
         };
         Self {
             why,
@@ -441,8 +442,8 @@ mod tests {
         attributes_hash: 0,
     };
 
-    fn answer(result: Result<Bytes, QueryRefused>) -> FromReplicator {
-        FromReplicator::QueryAnswer {
+    fn query_response(result: Result<Bytes, ExecutorQueryRejection>) -> FromReplicator {
+        FromReplicator::QueryResponse {
             id: 1,
             index: OperationIndex(7),
             term: Term(2),
@@ -464,7 +465,7 @@ mod tests {
             index,
             result,
             skipped: Some(false),
-            not_executed: Some(Cause::Parked),
+            not_executed: Some(NotExecutedReason::Parked),
         };
         FromReplicator::Results(vec![
             result(OperationIndex(1), None),
@@ -474,8 +475,8 @@ mod tests {
 
     #[test]
     fn every_message_survives_a_round_trip() {
-        let progress = Progress {
-            history: Some(KeptHistory {
+        let progress = ReplicatorProgress {
+            history: Some(RetainedHistory {
                 kept_through: OperationIndex(9),
                 sealed_through: OperationIndex(8),
                 chunk_bytes: 7,
@@ -500,8 +501,8 @@ mod tests {
             last_output: 4,
         };
         let mut messages = vec![
-            FromReplicator::Position(Position::default()),
-            FromReplicator::Position(Position {
+            FromReplicator::Position(ReplicatorPosition::default()),
+            FromReplicator::Position(ReplicatorPosition {
                 has_promised: true,
                 directory_level: Some(FeatureLevel::CHUNKS),
                 cluster_id: ClusterId::new(1),
@@ -519,7 +520,7 @@ mod tests {
                 retain_all: false,
             }),
             FromReplicator::Progress(progress),
-            FromReplicator::Progress(Progress {
+            FromReplicator::Progress(ReplicatorProgress {
                 leading_term: Some(Term(3)),
                 ..progress
             }),
@@ -529,7 +530,7 @@ mod tests {
                 ..ExecutorStatus::default()
             })),
             FromReplicator::ReadIndex { id: 2 },
-            answer(Ok("x".into())),
+            query_response(Ok("x".into())),
             results(RESULT_BYTES_MAX),
             snapshot(None, CHUNK_BYTES_MAX),
             snapshot(
@@ -541,13 +542,13 @@ mod tests {
             ),
         ];
         for why in [
-            WhyRefused::Busy,
-            WhyRefused::Invalid,
-            WhyRefused::OutOfRange,
-            WhyRefused::TooLong,
+            QueryRejectionKind::Busy,
+            QueryRejectionKind::Invalid,
+            QueryRejectionKind::OutOfRange,
+            QueryRejectionKind::TooLong,
         ] {
             let message = "no".to_owned();
-            messages.push(answer(Err(QueryRefused { why, message })));
+            messages.push(query_response(Err(ExecutorQueryRejection { why, message })));
         }
         for message in messages {
             assert_eq!(FromReplicator::decode(message.clone().encode()), Ok(message));
@@ -559,7 +560,7 @@ mod tests {
         let message = Some(Message::Position(v1::Position::default()));
         assert_eq!(
             FromReplicator::decode(ReplicateLogResponse { message }),
-            Ok(FromReplicator::Position(Position::default()))
+            Ok(FromReplicator::Position(ReplicatorPosition::default()))
         );
     }
 
@@ -567,7 +568,7 @@ mod tests {
     fn malformed_messages_are_refused() {
         for response in [
             ReplicateLogResponse::default(),
-            answer(Ok(vec![b'x'; RESULT_BYTES_MAX + 1].into())).encode(),
+            query_response(Ok(vec![b'x'; RESULT_BYTES_MAX + 1].into())).encode(),
             snapshot(None, CHUNK_BYTES_MAX + 1).encode(),
         ] {
             assert!(FromReplicator::decode(response).is_err());
@@ -581,7 +582,7 @@ mod tests {
             index,
             result: None,
             skipped: Some(false),
-            not_executed: Some(Cause::Parked),
+            not_executed: Some(NotExecutedReason::Parked),
         };
         assert_eq!(
             decoded,

@@ -5,14 +5,14 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 
-use crate::Malformed;
+use crate::MalformedReplicationMessage;
 
 /// The protocol version of nodes of this release.
 pub const PROTOCOL_VERSION: u32 = 2;
 
 /// Identifies the node that opened the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hello {
+pub struct NodeHandshake {
     /// The cluster of the node.
     pub cluster_id: ClusterId,
     /// The node's identity.
@@ -25,14 +25,14 @@ pub struct Hello {
     pub protocol_version: u32,
 }
 
-impl Hello {
+impl NodeHandshake {
     /// Whether the node understands results and statuses of executors.
-    pub fn knows_executors(&self) -> bool {
+    pub fn supports_executors(&self) -> bool {
         self.protocol_version >= 1
     }
 
     /// Whether the node sends [`ToReplicator::Leading`](crate::ToReplicator::Leading).
-    pub fn knows_leaders(&self) -> bool {
+    pub fn sends_leadership(&self) -> bool {
         self.protocol_version >= 2
     }
 
@@ -51,9 +51,11 @@ impl Hello {
     }
 
     /// Checks the first message of a stream.
-    pub fn decode(request: &ReplicateLogRequest) -> Result<Self, Malformed> {
+    pub fn decode(request: &ReplicateLogRequest) -> Result<Self, MalformedReplicationMessage> {
         let Some(Message::Hello(hello)) = &request.message else {
-            return Err(Malformed("the first message of ReplicateLog must be hello"));
+            return Err(MalformedReplicationMessage(
+                "the first message of ReplicateLog must be hello",
+            ));
         };
         match (ClusterId::new(hello.cluster_id), MemberId::new(hello.member_id)) {
             (Some(cluster_id), Some(member_id)) if hello.node > 0 => Ok(Self {
@@ -63,7 +65,7 @@ impl Hello {
                 parent: hello.parent.and_then(parent_from_wire),
                 protocol_version: hello.protocol_version,
             }),
-            _ => Err(Malformed(
+            _ => Err(MalformedReplicationMessage(
                 "hello lacks the cluster, the member or the node: only a node of a formed cluster calls its replicator",
             )),
         }
@@ -90,15 +92,15 @@ pub fn parent_from_wire(parent: v1::Parent) -> Option<Parent> {
 
 /// Identifies a `ReplicateLog` stream from a node. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StreamId(pub u64);
+pub struct ReplicatorStreamId(pub u64);
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::ToReplicator;
 
-    fn hello(parent: Option<Parent>) -> Hello {
-        Hello {
+    fn hello(parent: Option<Parent>) -> NodeHandshake {
+        NodeHandshake {
             cluster_id: ClusterId::new(1).unwrap(),
             member_id: MemberId::new(11).unwrap(),
             node: 1,
@@ -115,18 +117,18 @@ mod tests {
             running_hash: 9,
         };
         for hello in [hello(None), hello(Some(parent))] {
-            assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+            assert_eq!(NodeHandshake::decode(&hello.encode()), Ok(hello));
         }
     }
 
     #[test]
     fn protocol_version_determines_the_supported_messages() {
         for (protocol_version, expected) in [(0, (false, false)), (1, (true, false)), (2, (true, true))] {
-            let hello = Hello {
+            let hello = NodeHandshake {
                 protocol_version,
                 ..hello(None)
             };
-            assert_eq!((hello.knows_executors(), hello.knows_leaders()), expected);
+            assert_eq!((hello.supports_executors(), hello.sends_leadership()), expected);
         }
     }
 
@@ -140,7 +142,7 @@ mod tests {
         };
         let decode = |hello| {
             let message = Some(Message::Hello(hello));
-            Hello::decode(&ReplicateLogRequest { message })
+            NodeHandshake::decode(&ReplicateLogRequest { message })
         };
         assert!(decode(complete).is_ok());
         for incomplete in [
@@ -161,8 +163,8 @@ mod tests {
     #[test]
     fn hello_is_only_valid_as_the_first_message() {
         let other = ToReplicator::TakeSnapshot { id: 1 }.encode();
-        assert!(Hello::decode(&other).is_err());
-        assert!(Hello::decode(&ReplicateLogRequest::default()).is_err());
+        assert!(NodeHandshake::decode(&other).is_err());
+        assert!(NodeHandshake::decode(&ReplicateLogRequest::default()).is_err());
         assert!(ToReplicator::decode(hello(None).encode()).is_err());
     }
 }

@@ -6,8 +6,8 @@ use raftlog_time::UnixMicros;
 
 /// The history that a replicator has promised to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct KeptHistory {
-    /// The operations up to here are committed and fsynced, so the node may give them up.
+pub struct RetainedHistory {
+    /// The operations up to here are committed and fsynced, so the node may discard them.
     pub kept_through: OperationIndex,
     /// The operations up to here are in chunks.
     pub sealed_through: OperationIndex,
@@ -21,7 +21,7 @@ pub struct KeptHistory {
     pub unverified_bytes: u64,
     /// When the replicator has last finished a scrub.
     pub scrubbed_at: Option<UnixMicros>,
-    /// How far its files obey the erasures.
+    /// How far the erasures are applied to its files.
     pub erasure: ErasureProgress,
 }
 
@@ -47,8 +47,8 @@ pub struct ChunkRange {
     pub last: OperationIndex,
 }
 
-impl From<KeptHistory> for v1::KeptHistory {
-    fn from(history: KeptHistory) -> Self {
+impl From<RetainedHistory> for v1::KeptHistory {
+    fn from(history: RetainedHistory) -> Self {
         Self {
             kept_through: history.kept_through.0,
             sealed_through: history.sealed_through.0,
@@ -66,7 +66,7 @@ impl From<KeptHistory> for v1::KeptHistory {
     }
 }
 
-impl From<v1::KeptHistory> for KeptHistory {
+impl From<v1::KeptHistory> for RetainedHistory {
     fn from(history: v1::KeptHistory) -> Self {
         let damaged = ChunkRange {
             first: OperationIndex(history.damaged_first),

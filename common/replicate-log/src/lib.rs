@@ -1,8 +1,8 @@
 //! The protocol of `ReplicateLog`, the stream between a node and its own replicator.
 //!
-//! The node opens the stream with a [`Hello`]. The replicator answers with its [`Position`], and the node
-//! with [`ToReplicator::Start`]. After that, both sides send [`ToReplicator`] and [`FromReplicator`] at any
-//! time. All indexes are operation indexes.
+//! The node opens the stream with a [`NodeHandshake`]. The replicator responds with its [`ReplicatorPosition`], and the node with
+//! [`ToReplicator::Start`]. After that, both sides send [`ToReplicator`] and [`FromReplicator`] at any time. All indexes are operation
+//! indexes.
 //!
 //! `encode` creates the message of `raftlog.v1`, and `decode` checks a received message.
 
@@ -20,19 +20,20 @@ mod record;
 pub mod relayed;
 mod to_replicator;
 
-pub use consumers::{Checkpoint, ConsumersControl};
+pub use consumers::{ConsumersControl, EpochCheckpoint};
 pub use copied::{COPIED_BYTES_MAX, CopiedOperations};
 pub use from_replicator::{
-    FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
+    ExecutorQueryRejection, FromReplicator, OperationResult, QueryRejectionKind, ReplicatorPosition,
+    ReplicatorProgress, SnapshotChunk,
 };
-pub use hello::{Hello, PROTOCOL_VERSION, StreamId, parent_from_wire, parent_to_wire};
-pub use history::{ChunkRange, ErasureProgress, KeptHistory};
-pub use operation::{Operation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
-pub use outputs::Outputs;
+pub use hello::{NodeHandshake, PROTOCOL_VERSION, ReplicatorStreamId, parent_from_wire, parent_to_wire};
+pub use history::{ChunkRange, ErasureProgress, RetainedHistory};
+pub use operation::{LogOperation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
+pub use outputs::OutputBatch;
 pub use packed::{ACCEPTS_PACKED_FEED, PackedOperations, unpack_feed};
-pub use parking::{Cause, CommittedParking, ParkingReport};
-pub use record::InvalidRecord;
-pub use to_replicator::{Leading, StartAction, ToReplicator};
+pub use parking::{CommittedParkedSet, NotExecutedReason, ParkedSetReport};
+pub use record::OperationDecodeError;
+pub use to_replicator::{LeadershipUpdate, ReplicatorStartAction, ToReplicator};
 
 use thiserror::Error;
 
@@ -43,4 +44,4 @@ pub const ACCEPTS_UNTRACED_HASHES: &str = "raftlog-untraced-hashes";
 /// The reason why a message violates the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{0}")]
-pub struct Malformed(&'static str);
+pub struct MalformedReplicationMessage(&'static str);

@@ -1,6 +1,6 @@
 //! Operations, and positions in the log.
 
-use crate::Malformed;
+use crate::MalformedReplicationMessage;
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::{Entry, Hashes, Payload, running_hash};
@@ -10,7 +10,7 @@ use raftlog_time::UnixMicros;
 
 /// One operation of the log, committed or not yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operation {
+pub struct LogOperation {
     /// 1, 2, 3, ...
     pub index: OperationIndex,
     /// Term of the leader that appended it.
@@ -21,7 +21,7 @@ pub struct Operation {
     pub data: Bytes,
     /// Present from feature level 3 on.
     pub attributes: Option<Attributes>,
-    /// It is a [stub](crate::erasure), and has the hashes of the erased operation.
+    /// It is a [tombstone](crate::erasure), and has the hashes of the erased operation.
     pub is_erased: bool,
 }
 
@@ -70,7 +70,7 @@ pub struct StateSnapshot {
     pub size: u64,
 }
 
-impl Operation {
+impl LogOperation {
     /// Appends the operations of an entry to `operations`.
     pub fn extend_from(operations: &mut Vec<Self>, entry: &Entry) {
         let last = entry.operation_index;
@@ -150,7 +150,7 @@ impl Operation {
         FIXED + self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 
-    /// The running hash that the operation must have if it follows `previous`. That of a stub cannot be checked.
+    /// The running hash that the operation must have if it follows `previous`. That of a tombstone cannot be checked.
     pub fn expected_hash(&self, previous: OperationPosition) -> u64 {
         if self.is_erased {
             return self.running_hash;
@@ -159,8 +159,8 @@ impl Operation {
     }
 }
 
-impl From<Operation> for v1::ReplicatedOperation {
-    fn from(operation: Operation) -> Self {
+impl From<LogOperation> for v1::ReplicatedOperation {
+    fn from(operation: LogOperation) -> Self {
         let attributes = operation.attributes.unwrap_or_default();
         Self {
             index: operation.index.0,
@@ -176,21 +176,23 @@ impl From<Operation> for v1::ReplicatedOperation {
     }
 }
 
-impl TryFrom<v1::ReplicatedOperation> for Operation {
-    type Error = Malformed;
+impl TryFrom<v1::ReplicatedOperation> for LogOperation {
+    type Error = MalformedReplicationMessage;
 
-    fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, Malformed> {
+    fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, MalformedReplicationMessage> {
         let attributes = Attributes {
             envelope: Envelope::decode(operation.envelope)
-                .map_err(|_| Malformed("an operation has an invalid subject or header"))?,
+                .map_err(|_| MalformedReplicationMessage("an operation has an invalid subject or header"))?,
             time: UnixMicros(operation.time_micros),
             submitter: Submitter::new(operation.submitter)
-                .map_err(|_| Malformed("an operation has an invalid submitter"))?,
+                .map_err(|_| MalformedReplicationMessage("an operation has an invalid submitter"))?,
             continues: operation.submission_continues,
             hash: operation.attributes_hash,
         };
         if attributes.hash == 0 && attributes != Attributes::default() {
-            return Err(Malformed("an operation has attributes without their hash"));
+            return Err(MalformedReplicationMessage(
+                "an operation has attributes without their hash",
+            ));
         }
         Ok(Self {
             index: OperationIndex(operation.index),

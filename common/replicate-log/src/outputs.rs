@@ -6,18 +6,18 @@ use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, Operations
 use raftlog_application::outputs::{self, INVALID_SUBJECT};
 use raftlog_proto::v1::{self, StateMachineOutput};
 
-use crate::Malformed;
+use crate::MalformedReplicationMessage;
 
-/// The answer to [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted).
+/// The response to [`ToReplicator::OutputsWanted`](crate::ToReplicator::OutputsWanted).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outputs {
+pub struct OutputBatch {
     /// As in the request. The first operation is the output with the next number.
     pub after: u64,
     /// Absent if the queue of the state machine does not have that number.
     pub operations: Option<Operations>,
 }
 
-impl Outputs {
+impl OutputBatch {
     /// Takes as many of the outputs that follow `after` as fit into one submission, and replaces those that are invalid.
     pub fn new(after: u64, emitted: Vec<StateMachineOutput>) -> Self {
         let mut bytes = 0;
@@ -44,8 +44,9 @@ impl Outputs {
         }
     }
 
-    pub(crate) fn decode(outputs: v1::EmittedOutputs) -> Result<Self, Malformed> {
-        const INVALID: Malformed = Malformed("the outputs are not the operations of a submission");
+    pub(crate) fn decode(outputs: v1::EmittedOutputs) -> Result<Self, MalformedReplicationMessage> {
+        const INVALID: MalformedReplicationMessage =
+            MalformedReplicationMessage("the outputs are not the operations of a submission");
         let packed = u16::try_from(outputs.packed).map_err(|_| INVALID)?;
         let operations = if outputs.operations.is_empty() {
             None
@@ -84,8 +85,11 @@ mod tests {
 
     /// The subjects that arrive at the node.
     fn subjects(emitted: Vec<StateMachineOutput>) -> Vec<String> {
-        let outputs = Outputs::new(7, emitted);
-        assert_eq!(Outputs::decode(outputs.clone().encode()).as_ref(), Ok(&outputs));
+        let outputs = OutputBatch::new(7, emitted);
+        assert_eq!(
+            OutputBatch::decode(outputs.clone().encode()).as_ref(),
+            Ok(&outputs)
+        );
         let operations = outputs.operations.iter().flat_map(Operations::iter);
         operations
             .map(|(envelope, _)| envelope.subject().to_owned())
@@ -129,7 +133,7 @@ mod tests {
                 operations: "x".into(),
                 packed,
             };
-            assert!(Outputs::decode(outputs).is_err());
+            assert!(OutputBatch::decode(outputs).is_err());
         }
     }
 }

@@ -7,7 +7,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use crate::{Malformed, Operation};
+use crate::{LogOperation, MalformedReplicationMessage};
 
 /// The response header by which a replicator says that it reads `PackedFeed`.
 pub const ACCEPTS_PACKED_FEED: &str = "raftlog-packed-feed";
@@ -44,7 +44,7 @@ impl PackedOperations {
     }
 
     /// The operations, as a replicator gets them.
-    pub fn unpack(&self) -> Vec<Operation> {
+    pub fn unpack(&self) -> Vec<LogOperation> {
         decode(self.entries.clone(), self.first()).expect("the entries of a log are valid")
     }
 
@@ -83,20 +83,28 @@ fn without_stamps(entry: &Entry) -> Entry {
 
 /// The operations of a `PackedFeed` from `first` on. They share its buffer. The first entry is packed whole, so its operations before
 /// `first` are left out here.
-pub(crate) fn decode(mut entries: Bytes, first: OperationIndex) -> Result<Vec<Operation>, Malformed> {
+pub(crate) fn decode(
+    mut entries: Bytes,
+    first: OperationIndex,
+) -> Result<Vec<LogOperation>, MalformedReplicationMessage> {
     let mut operations = Vec::with_capacity(packed::count(&entries));
     let mut weight = 0;
     while !entries.is_empty() {
-        let entry = packed::take(&mut entries, None).map_err(|_| Malformed("a packed entry is invalid"))?;
+        let entry = packed::take(&mut entries, None)
+            .map_err(|_| MalformedReplicationMessage("a packed entry is invalid"))?;
         if entry.operation_count() == 0 || entry.operation_index < first {
-            return Err(Malformed("a packed entry has no operation to feed"));
+            return Err(MalformedReplicationMessage(
+                "a packed entry has no operation to feed",
+            ));
         }
         // Each operation of a submission repeats the submitter, so a short message could cost gigabytes.
         weight += entry.weight();
         if weight > MESSAGE_BYTES_MAX {
-            return Err(Malformed("packed entries have too many operations"));
+            return Err(MalformedReplicationMessage(
+                "packed entries have too many operations",
+            ));
         }
-        Operation::extend_from(&mut operations, &entry);
+        LogOperation::extend_from(&mut operations, &entry);
     }
     let held = operations.iter().take_while(|operation| operation.index < first);
     operations.drain(..held.count());
@@ -180,7 +188,7 @@ mod tests {
         let log = log();
         let mut all = Vec::new();
         for entry in &log {
-            Operation::extend_from(&mut all, entry);
+            LogOperation::extend_from(&mut all, entry);
         }
         assert_eq!(all.len(), 5);
         for (held, first) in (0..=5).zip(1..) {

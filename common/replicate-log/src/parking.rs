@@ -7,33 +7,33 @@ use bytes::Bytes;
 use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_proto::v1::{self, ExecutionOutcome};
 
-use crate::Malformed;
+use crate::MalformedReplicationMessage;
 
-/// The committed set. It belongs to the [`Leading`](crate::Leading) that follows, and to later ones until it is replaced.
+/// The committed set. It belongs to the [`LeadershipUpdate`](crate::LeadershipUpdate) that follows, and to later ones until it is replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct CommittedParking {
+pub struct CommittedParkedSet {
     /// Absent below feature level 3, where the set is not replicated.
     pub set: Option<Arc<ParkedSet>>,
     /// Counts how often the node has begun to lead on this stream.
     pub epoch: u64,
-    /// The version of the last [`ParkingReport`] of this epoch that is committed.
+    /// The version of the last [`ParkedSetReport`] of this epoch that is committed.
     pub confirmed: u64,
 }
 
-/// The set that the leader's replicator has arrived at. Its copies of the parked operations are on disk.
+/// The current parked set of the leader's replicator. Its copies of the parked operations are on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ParkingReport {
+pub struct ParkedSetReport {
     /// The set.
     pub set: Arc<ParkedSet>,
     /// The epoch from whose committed set the replicator has started.
     pub epoch: u64,
-    /// Higher in every report. A [`Progress`](crate::Progress) names the report that it depends on.
+    /// Higher in every report. A [`ReplicatorProgress`](crate::ReplicatorProgress) names the report that it depends on.
     pub version: u64,
 }
 
 /// Why an operation that the replicator is done with does not count as executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum NotExecutedReason {
     /// It is parked.
     Parked,
     /// It was parked, and then dropped.
@@ -44,7 +44,7 @@ pub enum Cause {
     Unknown,
 }
 
-impl From<OperationState> for Cause {
+impl From<OperationState> for NotExecutedReason {
     fn from(fate: OperationState) -> Self {
         match fate {
             OperationState::Waiting | OperationState::Retrying | OperationState::GivenUp => Self::Parked,
@@ -54,23 +54,23 @@ impl From<OperationState> for Cause {
     }
 }
 
-impl From<Cause> for ExecutionOutcome {
-    fn from(cause: Cause) -> Self {
+impl From<NotExecutedReason> for ExecutionOutcome {
+    fn from(cause: NotExecutedReason) -> Self {
         match cause {
-            Cause::Parked => Self::Parked,
-            Cause::Dropped => Self::Dropped,
-            Cause::Skipped => Self::Skipped,
-            Cause::Unknown => Self::Unspecified,
+            NotExecutedReason::Parked => Self::Parked,
+            NotExecutedReason::Dropped => Self::Dropped,
+            NotExecutedReason::Skipped => Self::Skipped,
+            NotExecutedReason::Unknown => Self::Unspecified,
         }
     }
 }
 
-impl Cause {
+impl NotExecutedReason {
     pub(crate) fn encode(self) -> i32 {
         ExecutionOutcome::from(self).into()
     }
 
-    /// A cause of a later version is unknown.
+    /// A reason that only a later version knows is decoded as `Unknown`.
     pub(crate) fn decode(outcome: i32) -> Self {
         let mut known = [Self::Parked, Self::Dropped, Self::Skipped].into_iter();
         known
@@ -79,7 +79,7 @@ impl Cause {
     }
 }
 
-impl CommittedParking {
+impl CommittedParkedSet {
     pub(crate) fn encode(&self) -> v1::CommittedParking {
         v1::CommittedParking {
             set: self.set.as_deref().map(encode),
@@ -88,7 +88,7 @@ impl CommittedParking {
         }
     }
 
-    pub(crate) fn decode(message: v1::CommittedParking) -> Result<Self, Malformed> {
+    pub(crate) fn decode(message: v1::CommittedParking) -> Result<Self, MalformedReplicationMessage> {
         Ok(Self {
             set: message.set.map(decode).transpose()?,
             epoch: message.turn,
@@ -97,7 +97,7 @@ impl CommittedParking {
     }
 }
 
-impl ParkingReport {
+impl ParkedSetReport {
     pub(crate) fn encode(&self) -> v1::ParkingReport {
         v1::ParkingReport {
             set: encode(&self.set),
@@ -106,7 +106,7 @@ impl ParkingReport {
         }
     }
 
-    pub(crate) fn decode(message: v1::ParkingReport) -> Result<Self, Malformed> {
+    pub(crate) fn decode(message: v1::ParkingReport) -> Result<Self, MalformedReplicationMessage> {
         Ok(Self {
             set: decode(message.set)?,
             epoch: message.turn,
@@ -121,8 +121,9 @@ fn encode(set: &ParkedSet) -> Bytes {
     out.into()
 }
 
-fn decode(mut bytes: Bytes) -> Result<Arc<ParkedSet>, Malformed> {
+fn decode(mut bytes: Bytes) -> Result<Arc<ParkedSet>, MalformedReplicationMessage> {
     let set = ParkedSet::decode(&mut bytes).ok().filter(|_| bytes.is_empty());
-    set.map(Arc::new)
-        .ok_or(Malformed("the set of parked operations is invalid"))
+    set.map(Arc::new).ok_or(MalformedReplicationMessage(
+        "the set of parked operations is invalid",
+    ))
 }

@@ -7,21 +7,21 @@ use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use thiserror::Error;
 
-use crate::Operation;
-use crate::erasure::STUB_DATA;
+use crate::LogOperation;
+use crate::erasure::TOMBSTONE_DATA;
 
 /// Set in the index of a record with attributes. For versions before feature level 3, such a record does not continue the log, so they
-/// refuse it.
+/// reject it.
 const HAS_ATTRIBUTES: u64 = 1 << 63;
-/// Set in the index of a stub.
-const IS_STUB: u64 = 1 << 62;
+/// Set in the index of a tombstone.
+const IS_TOMBSTONE: u64 = 1 << 62;
 
-/// Why bytes are no operation.
+/// Why bytes cannot be decoded as an operation.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
-pub enum InvalidRecord {
+pub enum OperationDecodeError {
     #[error("an operation is cut short")]
-    CutShort,
+    Truncated,
     #[error("operation {0} is invalid: {1}")]
     Attributes(OperationIndex, DecodeError),
     #[error("operation {0} has attributes without their hash")]
@@ -29,16 +29,16 @@ pub enum InvalidRecord {
     #[error("operation {0} has {1} bytes")]
     Length(OperationIndex, usize),
     #[error("operation {0} is a stub with data")]
-    Stub(OperationIndex),
+    Tombstone(OperationIndex),
 }
 
-impl Operation {
-    /// Appends little-endian `index u64, term u64, running_hash u64`, then the [attributes](Attributes::encode) if there are any, then the
+impl LogOperation {
+    /// Appends little-endian `index u64, term u64, running_hash u64`, then the [attributes](OperationAttributes::encode) if there are any, then the
     /// data.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let attributes = self.attributes.as_ref().map_or(0, |_| HAS_ATTRIBUTES);
-        let stub = if self.is_erased { IS_STUB } else { 0 };
-        out.put_u64_le(self.index.0 | attributes | stub);
+        let tombstone = if self.is_erased { IS_TOMBSTONE } else { 0 };
+        out.put_u64_le(self.index.0 | attributes | tombstone);
         out.put_u64_le(self.term.0);
         out.put_u64_le(self.running_hash);
         if let Some(attributes) = &self.attributes {
@@ -47,26 +47,26 @@ impl Operation {
         out.put_slice(&self.data);
     }
 
-    /// Takes the output of [`Operation::encode`], and checks no hash.
-    pub fn decode(mut from: Bytes) -> Result<Self, InvalidRecord> {
-        let mut next = || from.try_get_u64_le().map_err(|_| InvalidRecord::CutShort);
+    /// Takes the output of [`LogOperation::encode`], and checks no hash.
+    pub fn decode(mut from: Bytes) -> Result<Self, OperationDecodeError> {
+        let mut next = || from.try_get_u64_le().map_err(|_| OperationDecodeError::Truncated);
         let flagged = next()?;
         let term = Term(next()?);
         let running_hash = next()?;
-        let index = OperationIndex(flagged & !(HAS_ATTRIBUTES | IS_STUB));
+        let index = OperationIndex(flagged & !(HAS_ATTRIBUTES | IS_TOMBSTONE));
         let attributes = (flagged & HAS_ATTRIBUTES != 0)
             .then(|| Attributes::decode(&mut from))
             .transpose();
-        let attributes = attributes.map_err(|error| InvalidRecord::Attributes(index, error))?;
+        let attributes = attributes.map_err(|error| OperationDecodeError::Attributes(index, error))?;
         if attributes.as_ref().is_some_and(|attributes| attributes.hash == 0) {
-            return Err(InvalidRecord::NoHash(index));
+            return Err(OperationDecodeError::NoHash(index));
         }
         if from.is_empty() || from.len() > OPERATION_BYTES_MAX {
-            return Err(InvalidRecord::Length(index, from.len()));
+            return Err(OperationDecodeError::Length(index, from.len()));
         }
-        let is_erased = flagged & IS_STUB != 0;
-        if is_erased && from != STUB_DATA {
-            return Err(InvalidRecord::Stub(index));
+        let is_erased = flagged & IS_TOMBSTONE != 0;
+        if is_erased && from != TOMBSTONE_DATA {
+            return Err(OperationDecodeError::Tombstone(index));
         }
         Ok(Self {
             index,

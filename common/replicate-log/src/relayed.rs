@@ -5,19 +5,19 @@
 
 /// The methods.
 pub const METHODS: [&str; 4] = ["Watch", "Read", "ListSubjects", "GetLogStatus"];
-/// Precedes the name of a method if the client may read only some prefixes. The answer then has no hashes. It is not metadata, because a
-/// replicator of version 0.2.0 has to refuse the call instead of ignoring that.
+/// Precedes the name of a method if the client may read only some prefixes. The response then has no hashes. It is not metadata, because a
+/// replicator of version 0.2.0 has to reject the call instead of ignoring that.
 pub const LIMITED: &str = "Limited";
 /// Instead of `Read`, for one operation of such a client. The call fails unless the subject has one of the prefixes in the request.
 pub const LIMITED_READ_ONE: &str = "LimitedReadOne";
-/// Metadata of a refusal of `CallConsumers`: the filter of the consumer is not within the client's prefixes. It has a line for each
-/// subject or prefix that the refusal names.
+/// Metadata of a rejection of `CallConsumers`: the filter of the consumer is not within the client's prefixes. It has a line for each
+/// subject or prefix that the rejection names.
 pub const OUTSIDE_PREFIXES: &str = "raftlog-outside-prefixes-bin";
-/// Metadata: the member ID of the node, in decimal. Only the replicator that is paired with it answers.
+/// Metadata: the member ID of the node, in decimal. Only the replicator that is paired with it responds.
 pub const MEMBER: &str = "raftlog-relayed-by";
 /// Metadata: a number in decimal that stands for the node's client, so that clients take turns at the replicator too.
 pub const CLIENT: &str = "raftlog-client";
-/// Metadata, present if the node has no access rules. A replicator whose own rules restrict reading then refuses the call.
+/// Metadata, present if the node has no access rules. A replicator whose own rules restrict reading then rejects the call.
 pub const UNCHECKED: &str = "raftlog-unchecked";
 /// Maximum number of pulls that a node has in progress. They wait on one connection to its replicator, which has streams for them.
 pub const PULLS_MAX: u32 = 4_096;
@@ -25,4 +25,4 @@ pub const PULLS_MAX: u32 = 4_096;
 /// Metadata of a call about consumers whose start is a time: the operations up to this index, in decimal digits, are from before that time.
 pub const BEFORE_START: &str = "raftlog-before-start";
 /// Metadata of `ReplicateLog`, present if the node lacks `--allow-erasure`. Watches then need no leader, unless the log has an erasure.
-pub const REFUSES_ERASURE: &str = "raftlog-refuses-erasure";
+pub const REJECTS_ERASURE: &str = "raftlog-refuses-erasure";

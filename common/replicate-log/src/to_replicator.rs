@@ -7,23 +7,23 @@ use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::{
-    CommittedParking, ConsumersControl, CopiedOperations, Malformed, Operation, OperationPosition,
-    PackedOperations, StateSnapshot, packed,
+    CommittedParkedSet, ConsumersControl, CopiedOperations, LogOperation, MalformedReplicationMessage,
+    OperationPosition, PackedOperations, StateSnapshot, packed,
 };
 
 /// A message from a node to its replicator. `O` is the form of its operations: a node sends [`PackedOperations`], and a replicator
 /// receives them one by one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ToReplicator<O = Vec<Operation>> {
-    /// The answer to the replicator's [`Position`](crate::Position).
+pub enum ToReplicator<O = Vec<LogOperation>> {
+    /// The response to the replicator's [`ReplicatorPosition`](crate::ReplicatorPosition).
     Start {
         /// Where the replicator continues.
-        action: StartAction,
+        action: ReplicatorStartAction,
         /// The last committed operation on the node's disk.
         commit: OperationIndex,
         /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
         attributes_from: OperationIndex,
-        /// A replicator that [awaits a snapshot](crate::Position::awaits_snapshot) goes on waiting. Old nodes never say so.
+        /// A replicator that [awaits a snapshot](crate::ReplicatorPosition::awaits_snapshot) goes on waiting. Old nodes never say so.
         snapshot_follows: bool,
     },
     /// The next operations, and how far they are committed.
@@ -41,46 +41,45 @@ pub enum ToReplicator<O = Vec<Operation>> {
         retain_all: bool,
     },
     /// Whether the node leads. Only sent to a replicator that executes only while its node leads.
-    Leading(Leading),
+    Leading(LeadershipUpdate),
     /// The parked set for the next [`ToReplicator::Leading`]. Only sent to a replicator that supports feature level 3.
-    Parking(CommittedParking),
-    /// About consumers. Only sent from feature level 4 on.
+    Parking(CommittedParkedSet),
+    /// Controls the serving of consumers. Only sent from feature level 4 on.
     Consumers(ConsumersControl),
-    /// Asks for the outputs of the state machine that the leader's log lacks; answered once by
+    /// Asks for the outputs of the state machine that the leader's log lacks; the single response is
     /// [`FromReplicator::Outputs`](crate::FromReplicator::Outputs), as soon as there are any. A new request replaces an earlier request.
     OutputsWanted {
         /// The number of outputs in the log.
         after: u64,
     },
-    /// The answer to [`FromReplicator::ReadIndex`](crate::FromReplicator::ReadIndex).
-    ReadAnswer {
+    /// The response to [`FromReplicator::ReadIndex`](crate::FromReplicator::ReadIndex).
+    ReadIndexResponse {
         /// The replicator's number for the request.
         id: u64,
-        /// The replicator may answer the read once this index is committed there. Absent without a leader.
+        /// The replicator may serve the read once this index is committed there. Absent without a leader.
         index: Option<OperationIndex>,
     },
-    /// A query for the executor; answered by [`FromReplicator::QueryAnswer`](crate::FromReplicator::QueryAnswer). At most
-    /// [`raftlog_proto::QUERIES_MAX`] are without an answer.
+    /// A query for the executor; the response is [`FromReplicator::QueryResponse`](crate::FromReplicator::QueryResponse). At most
+    /// [`raftlog_proto::QUERIES_MAX`] are without a response.
     Query {
-        /// Echoed in the answer.
+        /// Echoed in the response.
         id: u64,
         /// At most [`QUERY_BYTES_MAX`] long; its meaning is up to the executor.
         query: Bytes,
     },
-    /// Asks for the results of operations, each as soon as it is executed; answered by
+    /// Asks for the results of operations, each as soon as it is executed; the response is
     /// [`FromReplicator::Results`](crate::FromReplicator::Results).
     ResultsWanted {
         /// Indexes of the operations.
         indexes: Vec<OperationIndex>,
     },
-    /// Requests a snapshot of the executed operations; answered by
-    /// [`FromReplicator::Snapshot`](crate::FromReplicator::Snapshot). A new order replaces an earlier
-    /// order.
+    /// Requests a snapshot of the executed operations; the response is [`FromReplicator::Snapshot`](crate::FromReplicator::Snapshot). A new
+    /// request replaces an earlier request.
     TakeSnapshot {
-        /// Echoed in the answer.
+        /// Echoed in the response.
         id: u64,
     },
-    /// The next chunk of the state that [`StartAction::Restore`] announced.
+    /// The next chunk of the state that [`ReplicatorStartAction::Restore`] announced.
     Restore {
         /// Offset of the first byte.
         offset: u64,
@@ -96,11 +95,11 @@ pub enum ToReplicator<O = Vec<Operation>> {
 
 /// Where a replicator continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StartAction {
+pub enum ReplicatorStartAction {
     /// Both logs agree up to the operation before this. The node sends this operation next.
     ResumeFrom(OperationIndex),
     /// The replicator truncates its log after this operation. The node sends the following operation next.
-    CutTo(OperationIndex),
+    TruncateTo(OperationIndex),
     /// The node cannot feed the replicator yet, and waits for its leader. Its log ends before this index, which is the replicator's commit
     /// index, or has another, uncommitted entry there, or its snapshot is too old for the executor. Another start message follows.
     WaitUntil(OperationIndex),
@@ -115,7 +114,7 @@ pub enum StartAction {
 
 /// Whether the node leads, and the execution mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Leading {
+pub struct LeadershipUpdate {
     /// The term that the node leads; absent until all execution marks of earlier leaders are committed.
     pub leads: Option<Term>,
     /// The execution mark: leaders' replicators have executed the operations up to here. At most the last
@@ -139,7 +138,7 @@ impl ToReplicator<PackedOperations> {
                 commit_index: commit.0,
             }),
             Self::Feed { operations, commit } => Message::PackedFeed(operations.encode(commit)),
-            Self::Leading(Leading { leads, execute_after }) => Message::Leading(v1::Leading {
+            Self::Leading(LeadershipUpdate { leads, execute_after }) => Message::Leading(v1::Leading {
                 leads: leads.is_some(),
                 term: leads.unwrap_or(Term(0)).0,
                 execute_after: execute_after.0,
@@ -149,7 +148,7 @@ impl ToReplicator<PackedOperations> {
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
             Self::OutputsWanted { after } => Message::OutputsWanted(v1::OutputsWanted { after }),
-            Self::ReadAnswer { id, index } => Message::ReadIndex(v1::ReadIndexAnswer {
+            Self::ReadIndexResponse { id, index } => Message::ReadIndex(v1::ReadIndexAnswer {
                 id,
                 index: index.unwrap_or(OperationIndex(0)).0,
                 refused: index.is_none(),
@@ -175,14 +174,18 @@ impl ToReplicator<PackedOperations> {
 
 impl ToReplicator {
     /// Checks a message that came after the hello.
-    pub fn decode(request: ReplicateLogRequest) -> Result<Self, Malformed> {
-        let message = request
-            .message
-            .ok_or(Malformed("an empty message, or a message of a newer version"))?;
+    pub fn decode(request: ReplicateLogRequest) -> Result<Self, MalformedReplicationMessage> {
+        let message = request.message.ok_or(MalformedReplicationMessage(
+            "an empty message, or a message of a newer version",
+        ))?;
         Ok(match message {
-            Message::Hello(_) => return Err(Malformed("hello is the first message of ReplicateLog only")),
+            Message::Hello(_) => {
+                return Err(MalformedReplicationMessage(
+                    "hello is the first message of ReplicateLog only",
+                ));
+            }
             Message::Start(start) => Self::Start {
-                action: StartAction::decode(start.action)?,
+                action: ReplicatorStartAction::decode(start.action)?,
                 commit: OperationIndex(start.commit_index),
                 attributes_from: OperationIndex(start.attributes_from),
                 snapshot_follows: start.snapshot_follows,
@@ -195,21 +198,21 @@ impl ToReplicator {
                 operations: packed::decode(feed.entries, OperationIndex(feed.first_index))?,
                 commit: OperationIndex(feed.commit_index),
             },
-            Message::Leading(leading) => Self::Leading(Leading {
+            Message::Leading(leading) => Self::Leading(LeadershipUpdate {
                 leads: leading.leads.then_some(Term(leading.term)),
                 execute_after: OperationIndex(leading.execute_after),
             }),
             Message::Copied(copied) => Self::Copied(copied.into()),
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
-            Message::Parking(parking) => Self::Parking(CommittedParking::decode(parking)?),
+            Message::Parking(parking) => Self::Parking(CommittedParkedSet::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
             Message::OutputsWanted(v1::OutputsWanted { after }) => Self::OutputsWanted { after },
-            Message::ReadIndex(answer) => Self::ReadAnswer {
-                id: answer.id,
-                index: (!answer.refused).then_some(OperationIndex(answer.index)),
+            Message::ReadIndex(response) => Self::ReadIndexResponse {
+                id: response.id,
+                index: (!response.refused).then_some(OperationIndex(response.index)),
             },
             Message::Query(query) if query.query.len() > QUERY_BYTES_MAX => {
-                return Err(Malformed("a query is too long"));
+                return Err(MalformedReplicationMessage("a query is too long"));
             }
             Message::Query(v1::Query { id, query }) => Self::Query { id, query },
             Message::ResultsWanted(v1::ResultsWanted { indexes }) => Self::ResultsWanted {
@@ -217,7 +220,7 @@ impl ToReplicator {
             },
             Message::TakeSnapshot(order) => Self::TakeSnapshot { id: order.id },
             Message::Restore(chunk) if chunk.id != 0 || chunk.snapshot.is_some() => {
-                return Err(Malformed(
+                return Err(MalformedReplicationMessage(
                     "a chunk of a snapshot to restore has an id, or repeats the description that belongs in start",
                 ));
             }
@@ -233,7 +236,9 @@ impl ToReplicator {
 }
 
 /// Checks the form of each operation, but no hash.
-fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
+fn decode_operations(
+    received: Vec<v1::ReplicatedOperation>,
+) -> Result<Vec<LogOperation>, MalformedReplicationMessage> {
     let mut operations = Vec::with_capacity(received.len());
     for operation in received {
         operations.push(operation.try_into()?);
@@ -241,30 +246,36 @@ fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Opera
     Ok(operations)
 }
 
-impl StartAction {
+impl ReplicatorStartAction {
     fn encode(self) -> start::Action {
         match self {
             Self::ResumeFrom(index) => start::Action::ResumeFrom(index.0),
-            Self::CutTo(index) => start::Action::CutTo(index.0),
+            Self::TruncateTo(index) => start::Action::CutTo(index.0),
             Self::WaitUntil(index) => start::Action::WaitUntil(index.0),
             Self::BeginAfter(position) => start::Action::BeginAfter(position.into()),
             Self::Restore(snapshot) => start::Action::Restore(snapshot.into()),
         }
     }
 
-    fn decode(action: Option<start::Action>) -> Result<Self, Malformed> {
+    fn decode(action: Option<start::Action>) -> Result<Self, MalformedReplicationMessage> {
         Ok(match action {
             Some(start::Action::ResumeFrom(index)) => Self::ResumeFrom(OperationIndex(index)),
-            Some(start::Action::CutTo(index)) => Self::CutTo(OperationIndex(index)),
+            Some(start::Action::CutTo(index)) => Self::TruncateTo(OperationIndex(index)),
             Some(start::Action::WaitUntil(index)) => Self::WaitUntil(OperationIndex(index)),
             Some(start::Action::Restore(v1::Snapshot { place, size })) => {
                 let position = place
-                    .ok_or(Malformed("a snapshot to restore has no log position"))?
+                    .ok_or(MalformedReplicationMessage(
+                        "a snapshot to restore has no log position",
+                    ))?
                     .into();
                 Self::Restore(StateSnapshot { position, size })
             }
             Some(start::Action::BeginAfter(position)) => Self::BeginAfter(position.into()),
-            None => return Err(Malformed("start has no action: resume, cut, wait or restore")),
+            None => {
+                return Err(MalformedReplicationMessage(
+                    "start has no action: resume, cut, wait or restore",
+                ));
+            }
         })
     }
 }
@@ -291,26 +302,26 @@ mod tests {
             snapshot_follows: false,
         };
         let leading = |leads| {
-            ToReplicator::Leading(Leading {
+            ToReplicator::Leading(LeadershipUpdate {
                 leads,
                 execute_after: OperationIndex(5),
             })
         };
         for message in [
-            start(StartAction::ResumeFrom(OperationIndex(8))),
-            start(StartAction::CutTo(OperationIndex(7))),
-            start(StartAction::WaitUntil(OperationIndex(9))),
-            start(StartAction::Restore(StateSnapshot {
+            start(ReplicatorStartAction::ResumeFrom(OperationIndex(8))),
+            start(ReplicatorStartAction::TruncateTo(OperationIndex(7))),
+            start(ReplicatorStartAction::WaitUntil(OperationIndex(9))),
+            start(ReplicatorStartAction::Restore(StateSnapshot {
                 position: POSITION,
                 size: 100,
             })),
             leading(None),
             leading(Some(Term(3))),
-            ToReplicator::ReadAnswer {
+            ToReplicator::ReadIndexResponse {
                 id: 2,
                 index: Some(OperationIndex(7)),
             },
-            ToReplicator::ReadAnswer { id: 2, index: None },
+            ToReplicator::ReadIndexResponse { id: 2, index: None },
             ToReplicator::Query {
                 id: 3,
                 query: vec![b'?'; QUERY_BYTES_MAX].into(),

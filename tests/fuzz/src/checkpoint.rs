@@ -4,7 +4,7 @@
 
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, FileName, Wal, WalOptions};
 
@@ -59,7 +59,7 @@ fn log() -> Option<MemoryDisk> {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, _) = Wal::open(&mut disk, options(), &mut |_| Ok(())).ok()?;
     for index in (1..=RECORDS).map(OperationIndex) {
-        let record = OperationRecord(Operation {
+        let record = OperationRecord(LogOperation {
             index,
             term: Term(1),
             running_hash: 0,

@@ -10,7 +10,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_storage::Record;
 
 /// The log index of replicated states.
@@ -28,7 +28,7 @@ pub(crate) fn decoded(bytes: Bytes) -> bool {
         let mut written = Vec::new();
         entry.encode(&mut written);
         let mut operations = Vec::new();
-        Operation::extend_from(&mut operations, &entry);
+        LogOperation::extend_from(&mut operations, &entry);
         assert_eq!(operations.len() as u64, entry.operation_count());
         assert_eq!(Entry::decode(written.into()), Ok(entry));
         is_valid = true;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_chunk::ChunkBuilder;
-use raftlog_replicate_log::{Operation, OperationPosition, erasure::STUB_DATA};
+use raftlog_replicate_log::{LogOperation, OperationPosition, erasure::TOMBSTONE_DATA};
 
 /// The layout of a chunk with one block.
 const PAGE_CRC: usize = 94;
@@ -58,7 +58,7 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         ..Attributes::default()
     };
     attributes.hash = attributes.expected_hash(before.attributes_hash);
-    let mut operation = Operation {
+    let mut operation = LogOperation {
         index: before.index + 1,
         term: before.term,
         running_hash: 0,
@@ -67,9 +67,9 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         is_erased: false,
     };
     operation.running_hash = operation.expected_hash(before);
-    let stub = Operation {
+    let stub = LogOperation {
         index: operation.index + 1,
-        data: STUB_DATA.into(),
+        data: TOMBSTONE_DATA.into(),
         is_erased: true,
         ..operation.clone()
     };

@@ -21,7 +21,7 @@ use raftlog_raft::RoleName;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_server::fuzzing::{self, PeerMessage};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, Op, OpId};
@@ -530,7 +530,7 @@ impl Rig {
         let at = log.log_index_of(index);
         if let (Some(id), Some(at)) = (self.order, at) {
             let mut operations = Vec::new();
-            Operation::extend_from(&mut operations, log.entry(at)?);
+            LogOperation::extend_from(&mut operations, log.entry(at)?);
             let place = operations.last()?.position().into();
             messages.push(Message::Snapshot(v1::SnapshotChunk {
                 id,

@@ -13,7 +13,7 @@ use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
 use raftlog_history::{LogConfig, OperationRecord, Retention};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
-    Config, Effect, Event, FetchId, Operation, ReadIndexId, Replicator, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, LogOperation, ReadIndexId, Replicator, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
 use raftlog_storage::identity::Identity;
@@ -60,7 +60,7 @@ struct Rig {
     core: Replicator,
     disk: MemoryDisk,
     disk_queue: VecDeque<(OpId, Op)>,
-    executing: VecDeque<Vec<Operation>>,
+    executing: VecDeque<Vec<LogOperation>>,
     /// The executor has to release its operations.
     taken_back: bool,
     streams: u64,
@@ -153,13 +153,13 @@ impl Rig {
     }
 
     fn event(&mut self, chunk: &Chunk) -> Option<Event> {
-        let stream = StreamId(self.streams.saturating_sub(u64::from(chunk.kind >> 7)));
+        let stream = ReplicatorStreamId(self.streams.saturating_sub(u64::from(chunk.kind >> 7)));
         let mut bytes = chunk.bytes.clone();
         self.next_id += 1;
         match chunk.kind & 0x0f {
             kind::OPENED => {
                 self.streams += 1;
-                fuzzing::opened(StreamId(self.streams), bytes)
+                fuzzing::opened(ReplicatorStreamId(self.streams), bytes)
             }
             kind::REQUEST => fuzzing::received(stream, bytes),
             kind::FOLLOWS => self.follows(stream, None, bytes),
@@ -193,14 +193,19 @@ impl Rig {
         }
     }
 
-    fn follows(&self, stream: StreamId, attributes: Option<Attributes>, data: Bytes) -> Option<Event> {
+    fn follows(
+        &self,
+        stream: ReplicatorStreamId,
+        attributes: Option<Attributes>,
+        data: Bytes,
+    ) -> Option<Event> {
         if data.is_empty() {
             return None;
         }
         let last = self.core.position().last;
         let index = last.index.saturating_add(1);
         let term = last.term.max(Term(1));
-        let operation = Operation {
+        let operation = LogOperation {
             index,
             term,
             running_hash: running_hash(last.running_hash, index, term, &data),

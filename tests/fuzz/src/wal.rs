@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftlog_application::entry::{Entry, Payload};
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_storage::fuzzing::{segment, segment_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Record, Visit, Wal, WalEvent, WalOptions};
@@ -43,7 +43,7 @@ pub fn wal(data: &[u8]) {
         payload: Payload::Noop,
     });
     check_recovery(disk, OPERATION_INDEX_MAX, |index| {
-        OperationRecord(Operation {
+        OperationRecord(LogOperation {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 0,

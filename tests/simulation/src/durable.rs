@@ -4,7 +4,7 @@ use raftlog_application::entry::Entry;
 use raftlog_core::{HistoryStart, Node, NodeConfig};
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Visit, Wal, WalOptions};
 use raftlog_time::Time;
@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 pub(crate) struct DurableLog {
     /// The log begins after this operation.
     pub(crate) after: OperationIndex,
-    pub(crate) operations: Vec<Operation>,
+    pub(crate) operations: Vec<LogOperation>,
 }
 
 /// The directory of a node.
@@ -69,7 +69,7 @@ impl DurableLog {
         self.after + self.operations.len() as u64
     }
 
-    pub(crate) fn get(&self, index: OperationIndex) -> Option<&Operation> {
+    pub(crate) fn get(&self, index: OperationIndex) -> Option<&LogOperation> {
         let at = index.0.checked_sub(self.after.0 + 1)?;
         self.operations
             .get(usize::try_from(at).ok()?)
@@ -106,7 +106,7 @@ impl DurableNode {
             .iter()
             .filter(|entry| entry.log_index > start.position.index)
         {
-            Operation::extend_from(&mut log.operations, entry);
+            LogOperation::extend_from(&mut log.operations, entry);
         }
         let history_after = HistoryStart::load(disk)?.map_or(log.after, |moved| moved.position.index);
         Ok(Some(Self {

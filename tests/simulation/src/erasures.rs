@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
+use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_storage::FileName;
 
 use crate::secrets;
@@ -46,7 +46,7 @@ impl Erasures {
             return;
         }
         self.last = index;
-        let erasure: Erasure = serde_json::from_slice(data).expect("only valid erasures are sent");
+        let erasure: ErasureSelection = serde_json::from_slice(data).expect("only valid erasures are sent");
         for earlier in (erasure.from..=erasure.through).map(OperationIndex) {
             let subject = submissions.subject_of(earlier);
             let is_selected = erasure.indexes.contains(&earlier.0)
@@ -69,7 +69,7 @@ impl Erasures {
     }
 
     /// Only a committed erasure makes a stub, and that keeps everything but the data and the headers.
-    pub(crate) fn stub(&self, stub: &Operation, submissions: &Submissions) -> Verdict {
+    pub(crate) fn stub(&self, stub: &LogOperation, submissions: &Submissions) -> Verdict {
         let index = stub.index;
         demand(self.is_erased(index, self.last), UNCHANGED, || {
             format!("operation {index} is a stub, but no committed erasure selects it")
@@ -80,7 +80,7 @@ impl Erasures {
                 .expect("the texts are valid");
         }
         let (term, running_hash) = self.positions[&index];
-        let expected = Operation {
+        let expected = LogOperation {
             index,
             term,
             running_hash,
@@ -104,7 +104,7 @@ impl Erasures {
     }
 
     /// A replicator with this commit index returns no erased data.
-    pub(crate) fn fetched(&self, operation: &Operation, commit: OperationIndex) -> Verdict {
+    pub(crate) fn fetched(&self, operation: &LogOperation, commit: OperationIndex) -> Verdict {
         let index = operation.index;
         demand(
             operation.is_erased || !self.is_erased(index, commit),

@@ -14,7 +14,7 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 
 use crate::erasures::Erasures;
@@ -515,7 +515,7 @@ impl Invariants {
     }
 
     /// A node copies only committed operations. Its replicator may execute them, although they are not on the node's disk.
-    pub fn copied(&mut self, node: NodeNumber, copy: &Operation) -> Verdict {
+    pub fn copied(&mut self, node: NodeNumber, copy: &LogOperation) -> Verdict {
         let index = copy.index;
         let seen = self.executions.entry(node).or_default();
         seen.persisted = seen.persisted.max(index);
@@ -796,7 +796,7 @@ impl Invariants {
     }
 
     /// An operation that a member keeps is the committed one, or its stub.
-    pub(crate) fn kept(&self, operation: &Operation) -> Verdict {
+    pub(crate) fn kept(&self, operation: &LogOperation) -> Verdict {
         if operation.is_erased {
             return self.erasures.stub(operation, &self.submissions);
         }
@@ -1559,7 +1559,7 @@ mod tests {
                 ..Invariants::default()
             };
             let outputs =
-                raftlog_replicate_log::Outputs::new(0, numbers.iter().copied().map(output).collect());
+                raftlog_replicate_log::OutputBatch::new(0, numbers.iter().copied().map(output).collect());
             let submission = Submission::new(
                 outputs.operations.unwrap(),
                 Submitter::state_machine(),

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
-use raftlog_replicate_log::{Operation, ToReplicator};
-use raftlog_replicator::core::{Replicator, StreamId};
+use raftlog_replicate_log::{LogOperation, ToReplicator};
+use raftlog_replicator::core::{Replicator, ReplicatorStreamId};
 use raftlog_time::Time;
 
 use crate::clock::Clock;
@@ -29,7 +29,7 @@ pub(crate) struct Pod {
     pub(crate) replicator_disk: QueuedDisk,
     pub(crate) stream: Stream,
     /// Operations that the executor has received but not completed, with the term if only the leader's replicator executes.
-    pub(crate) executing: VecDeque<(Operation, Option<Term>)>,
+    pub(crate) executing: VecDeque<(LogOperation, Option<Term>)>,
     /// The executor, in runs in which it parks operations.
     pub(crate) turn: Option<Turn>,
     /// The operation after which the log of the replicator began at the last observation.
@@ -87,7 +87,7 @@ pub(crate) struct NodeProcess {
 /// The stream between node and replicator. It keeps the order of messages in both directions.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    pub(crate) id: Option<StreamId>,
+    pub(crate) id: Option<ReplicatorStreamId>,
     pub(crate) connecting: bool,
     pub(crate) to_replicator: VecDeque<ToReplicator>,
     pub(crate) to_node: VecDeque<ReplicatorEvent>,

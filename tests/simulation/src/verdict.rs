@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicate_log::Malformed;
+use raftlog_replicate_log::MalformedReplicationMessage;
 
 /// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) fn demand(holds: bool, invariant: &'static str, what: impl FnOnce() -
 }
 
 /// A message between node and replicator that its receiver would refuse.
-pub(crate) fn malformed_message(number: NodeNumber, malformed: Malformed) -> Verdict {
+pub(crate) fn malformed_message(number: NodeNumber, malformed: MalformedReplicationMessage) -> Verdict {
     Err(Violation {
         invariant: "messages keep to the protocol",
         what: format!("node {number} and its replicator exchange a malformed message: {malformed}"),

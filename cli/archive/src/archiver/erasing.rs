@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::time::sleep;
 
 use super::{ArchiverEvent, ArchiverSession, Backoff, LogCopier, RETRY_DELAYS};
@@ -22,7 +22,11 @@ const PASSES_MAX: u32 = 7;
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
 impl<S: ArchiveSource> ArchiverSession<'_, S> {
-    pub(super) async fn store_rule(&self, index: u64, erasure: &Erasure) -> Result<(), ArchiveError> {
+    pub(super) async fn store_rule(
+        &self,
+        index: u64,
+        erasure: &ErasureSelection,
+    ) -> Result<(), ArchiveError> {
         erasures::write(self.store, self.cluster, index, erasure, (self.wall)()).await?;
         (self.report)(ArchiverEvent::ErasureStored(index));
         self.rule_stored.notify_one();

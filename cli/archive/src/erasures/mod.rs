@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 
 use crate::{
     contents::ArchiveContents,
@@ -29,7 +29,7 @@ use crate::{
 pub use progress::{ArchiveErasureProgress, progress, progress_of_rules};
 
 /// Erasures by the index of their operation.
-pub(crate) type ErasuresByIndex = BTreeMap<u64, Erasure>;
+pub(crate) type ErasuresByIndex = BTreeMap<u64, ErasureSelection>;
 
 /// The erasures that a read enforces.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct ArchiveErasureRules {
     pub(crate) enforced: ErasuresByIndex,
     /// The `$erase` operations that become tombstones themselves, because a restored cluster would carry them out again.
     pub(crate) ignored: BTreeSet<u64>,
-    mask: Mask,
+    mask: ErasureMask,
 }
 
 impl ArchiveErasureRules {
@@ -92,7 +92,7 @@ pub(crate) async fn write(
     store: &ArchiveStore,
     cluster: u64,
     index: u64,
-    erasure: &Erasure,
+    erasure: &ErasureSelection,
     now: i64,
 ) -> Result<(), ArchiveError> {
     let (_, data) = erasure.encode();
@@ -133,11 +133,11 @@ async fn read_one(
     store: &ArchiveStore,
     cluster: u64,
     name: ErasureRuleName,
-) -> Result<Erasure, ArchiveError> {
+) -> Result<ErasureSelection, ArchiveError> {
     let path = name.path(cluster);
     let data = store.read_existing(&path).await?;
-    let erasure =
-        Erasure::decode(OperationIndex(name.index), &data).filter(|_| crc32fast::hash(&data) == name.crc);
+    let erasure = ErasureSelection::decode(OperationIndex(name.index), &data)
+        .filter(|_| crc32fast::hash(&data) == name.crc);
     erasure.ok_or_else(|| {
         let remedy = format!("put back a copy of it, or the data of operation {}", name.index);
         store

@@ -110,7 +110,10 @@ async fn without_subjects(
     erasures: &ErasuresByIndex,
 ) -> Result<Option<String>, ArchiveError> {
     let attributes_from = contents.with_attributes.first().map_or(1, |listed| listed.first);
-    for erasure in erasures.values().filter(|erasure| erasure.has_texts()) {
+    for erasure in erasures
+        .values()
+        .filter(|erasure| erasure.has_subjects_or_prefixes())
+    {
         let range = erasure.from.max(attributes_from)..=erasure.through;
         for &listed in covering(&contents.log, &range)
             .iter()

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftlog_application::attributes::Envelope;
-use raftlog_replicate_log::erasure::{STUB_DATA, stub_envelope};
+use raftlog_replicate_log::erasure::{TOMBSTONE_DATA, tombstone_envelope};
 
 use super::ArchiveRestore;
 use crate::{
@@ -52,7 +52,7 @@ impl RestoreErasure {
     /// The envelope and the data with which an operation is restored.
     pub(super) fn content(&self, operation: &ArchivedOperation) -> (Envelope, Bytes) {
         if self.matches(operation) {
-            return (stub_envelope(operation.subject()), STUB_DATA.into());
+            return (tombstone_envelope(operation.subject()), TOMBSTONE_DATA.into());
         }
         let envelope = operation.attributes.as_ref().map(|own| own.envelope.clone());
         (envelope.unwrap_or_default(), operation.data.clone())

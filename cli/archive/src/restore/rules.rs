@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
-use raftlog_replicate_log::erasure::Mask;
+use raftlog_replicate_log::erasure::ErasureMask;
 
 use super::ArchiveRestore;
 use crate::{
@@ -83,7 +83,7 @@ impl ArchiveRestore<'_> {
     }
 
     async fn count_undone(&self, ignored: &ErasuresByIndex) -> Result<UndoneErasureCounts, ArchiveError> {
-        let mask: Mask = ignored.values().collect();
+        let mask: ErasureMask = ignored.values().collect();
         let first = ignored
             .values()
             .map(|it| it.from)

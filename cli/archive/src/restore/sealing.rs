@@ -6,7 +6,7 @@
 use raftlog_application::entry::Entry;
 use raftlog_history::{DirectoryWriter, OfflineError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::Disk;
 
 use crate::{
@@ -43,7 +43,7 @@ impl<'a> RestoredChunkWriter<'a> {
     ) -> Result<(), ArchiveError> {
         let mut operations = Vec::with_capacity(segment.operations.len());
         for entry in entries {
-            Operation::extend_from(&mut operations, entry);
+            LogOperation::extend_from(&mut operations, entry);
         }
         for (operation, archived) in operations.iter_mut().zip(&segment.operations) {
             operation.is_erased = archived.is_erased;
@@ -53,17 +53,17 @@ impl<'a> RestoredChunkWriter<'a> {
 
     /// Adds the operations of a segment as they are.
     pub(super) fn add_segment(&mut self, segment: ArchiveSegment) -> Result<(), ArchiveError> {
-        let operations: Vec<_> = segment.operations.into_iter().map(Operation::from).collect();
+        let operations: Vec<_> = segment.operations.into_iter().map(LogOperation::from).collect();
         self.add(&operations, &segment.blocks)
     }
 
-    fn add(&mut self, mut rest: &[Operation], blocks: &[StoredBlock]) -> Result<(), ArchiveError> {
+    fn add(&mut self, mut rest: &[LogOperation], blocks: &[StoredBlock]) -> Result<(), ArchiveError> {
         for StoredBlock { block, stored } in blocks {
             let count = rest.partition_point(|operation| operation.index <= block.last.index);
             let (own, later) = rest.split_at(count);
             rest = later;
             let is_unchanged =
-                self.last() == block.before && own.last().map(Operation::position) == Some(block.last);
+                self.last() == block.before && own.last().map(LogOperation::position) == Some(block.last);
             if is_unchanged && block.uncompressed_bytes() >= COPIED_BYTES_MIN {
                 self.writer.push_block(self.disk, own, *block, stored)?;
             } else {
@@ -73,7 +73,7 @@ impl<'a> RestoredChunkWriter<'a> {
         self.compress(rest)
     }
 
-    fn compress(&mut self, operations: &[Operation]) -> Result<(), ArchiveError> {
+    fn compress(&mut self, operations: &[LogOperation]) -> Result<(), ArchiveError> {
         for operation in operations {
             self.writer.push(self.disk, operation.clone())?;
         }

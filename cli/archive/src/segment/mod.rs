@@ -21,7 +21,7 @@ use raftlog_chunk::record::{
 };
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection, make_tombstone};
 use raftlog_time::UnixMicros;
 
 use crate::{
@@ -105,16 +105,16 @@ impl ArchivedOperation {
     }
 
     /// The erasure, if this is an `$erase` operation.
-    pub(crate) fn erasure(&self) -> Option<Erasure> {
+    pub(crate) fn erasure(&self) -> Option<ErasureSelection> {
         if !self.attributes.as_ref()?.envelope.has_subject(ERASE_SUBJECT) {
             return None;
         }
-        Erasure::decode(OperationIndex(self.position.index), &self.data)
+        ErasureSelection::decode(OperationIndex(self.position.index), &self.data)
     }
 
     /// Turns it into a tombstone.
     pub(crate) fn erase(&mut self) {
-        make_stub(&mut self.data, self.attributes.as_mut());
+        make_tombstone(&mut self.data, self.attributes.as_mut());
         self.is_erased = true;
     }
 
@@ -161,7 +161,7 @@ impl ArchivedOperation {
     }
 }
 
-impl From<ArchivedOperation> for raftlog_replicate_log::Operation {
+impl From<ArchivedOperation> for raftlog_replicate_log::LogOperation {
     fn from(operation: ArchivedOperation) -> Self {
         Self {
             index: OperationIndex(operation.position.index),

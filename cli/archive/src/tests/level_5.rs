@@ -36,7 +36,7 @@ fn empty_disk() -> (tempfile::TempDir, FileDisk) {
 }
 
 /// The operations in the log of a node, and its final state.
-fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::Operation>, ReplicatedState) {
+fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
     let owner = Identity::load(disk).unwrap().unwrap().member.get();
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner).unwrap();
     let (snapshots, _) = Snapshots::open(disk).unwrap();
@@ -52,7 +52,7 @@ fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::Operation>, Rep
         if let Visit::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);
-            raftlog_replicate_log::Operation::extend_from(&mut operations, &entry);
+            raftlog_replicate_log::LogOperation::extend_from(&mut operations, &entry);
         }
         Ok(())
     };

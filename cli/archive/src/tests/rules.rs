@@ -1,7 +1,7 @@
 //! The erasures of a running cluster.
 
 use raftlog_application::attributes::Attributes;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 
 use super::attributes::{archive_as_released, cluster, prepare, read, replay};
 use super::*;
@@ -19,17 +19,17 @@ fn event_store() -> MockArchiveSource {
     }
 }
 
-fn erasure(subjects: &[&str], indexes: &[u64]) -> Erasure {
-    Erasure {
+fn erasure(subjects: &[&str], indexes: &[u64]) -> ErasureSelection {
+    ErasureSelection {
         subjects: subjects.iter().map(ToString::to_string).collect(),
         indexes: indexes.iter().copied().collect(),
         from: 1,
         through: 30,
-        ..Erasure::default()
+        ..ErasureSelection::default()
     }
 }
 
-fn erase(cluster: &mut MockArchiveSource, erasure: &Erasure) {
+fn erase(cluster: &mut MockArchiveSource, erasure: &ErasureSelection) {
     for operation in &mut cluster.log {
         if erasure.selects(OperationIndex(operation.position.index), operation.subject()) {
             operation.erase();

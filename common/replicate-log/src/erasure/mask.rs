@@ -5,26 +5,26 @@ use std::ops::RangeInclusive;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::{Erasure, RESERVED};
-use crate::Operation;
+use super::{ErasureSelection, RESERVED_PREFIX};
+use crate::LogOperation;
 
-/// For each text, the ranges in which it is erased.
-type Ranges = BTreeMap<String, Vec<RangeInclusive<OperationIndex>>>;
+/// For each subject or prefix, the ranges in which it is erased.
+type ErasedRanges = BTreeMap<String, Vec<RangeInclusive<OperationIndex>>>;
 
-/// Selects what any of its erasures selects.
+/// The union of several erasures: selects every operation that any of them selects.
 #[derive(Debug, Clone, Default)]
-pub struct Mask {
-    subjects: Ranges,
-    prefixes: Ranges,
+pub struct ErasureMask {
+    subjects: ErasedRanges,
+    prefixes: ErasedRanges,
     prefix_lengths: BTreeSet<usize>,
     indexes: BTreeSet<OperationIndex>,
     /// No later operation is selected.
     through: OperationIndex,
 }
 
-impl Mask {
+impl ErasureMask {
     /// Adds an erasure.
-    pub fn add(&mut self, erasure: &Erasure) {
+    pub fn add(&mut self, erasure: &ErasureSelection) {
         let range = erasure.range();
         for subject in &erasure.subjects {
             self.subjects
@@ -49,7 +49,7 @@ impl Mask {
         self.through
     }
 
-    /// See [`Erasure::selects`].
+    /// See [`ErasureSelection::selects`].
     pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
         let beginnings = self
             .prefix_lengths
@@ -57,13 +57,13 @@ impl Mask {
             .filter_map(|length| subject.get(..*length));
         let of_prefixes = beginnings.filter_map(|prefix| self.prefixes.get(prefix));
         let mut ranges = of_prefixes.chain(self.subjects.get(subject)).flatten();
-        !subject.starts_with(RESERVED)
+        !subject.starts_with(RESERVED_PREFIX)
             && (self.indexes.contains(&index) || ranges.any(|range| range.contains(&index)))
     }
 
-    /// Turns the selected ones of these ascending operations into stubs. Returns whether any has changed.
+    /// Turns the selected ones of these ascending operations into tombstones. Returns whether any has changed.
     #[inline]
-    pub fn apply(&self, operations: &mut [Operation]) -> bool {
+    pub fn apply(&self, operations: &mut [LogOperation]) -> bool {
         let mut has_changed = false;
         for operation in operations.iter_mut().take_while(|it| it.index <= self.through) {
             if !operation.is_erased && self.selects(operation.index, operation.subject()) {
@@ -75,8 +75,8 @@ impl Mask {
     }
 }
 
-impl<'a> FromIterator<&'a Erasure> for Mask {
-    fn from_iter<I: IntoIterator<Item = &'a Erasure>>(erasures: I) -> Self {
+impl<'a> FromIterator<&'a ErasureSelection> for ErasureMask {
+    fn from_iter<I: IntoIterator<Item = &'a ErasureSelection>>(erasures: I) -> Self {
         let mut mask = Self::default();
         for erasure in erasures {
             mask.add(erasure);

@@ -1,5 +1,5 @@
 //! An *erasure* is an operation with the subject `$erase`, whose data select earlier operations. Replicators and archives replace these by
-//! *stubs*. A stub has the data `erased` and the header `erased: true`, and keeps everything else, also the hashes.
+//! *tombstones*. A tombstone has the data `erased` and the header `erased: true`, and keeps everything else, also the hashes.
 
 mod mask;
 #[cfg(test)]
@@ -15,25 +15,25 @@ use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::Operation;
-pub use mask::Mask;
+use crate::LogOperation;
+pub use mask::ErasureMask;
 
 /// The subject of an erasure.
 pub const ERASE_SUBJECT: &str = "$erase";
-/// The data of every stub.
-pub const STUB_DATA: &[u8] = b"erased";
-/// A leader refuses further erasures while this many wait for their pass, because replicators keep them in memory.
+/// The data of every tombstone.
+pub const TOMBSTONE_DATA: &[u8] = b"erased";
+/// A leader rejects further erasures while this many wait for their pass, because replicators keep them in memory.
 pub const PENDING_MAX: u64 = 10_000;
 
 /// No operation whose subject begins with this is ever erased.
-const RESERVED: char = '$';
+const RESERVED_PREFIX: char = '$';
 
 /// The data of an `$erase` operation. It selects the operations from `from` to `through` that match a subject, a prefix or an index.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Erasure {
-    /// Whole subjects.
+pub struct ErasureSelection {
+    /// Exact subjects.
     pub subjects: BTreeSet<String>,
-    /// Beginnings of subjects.
+    /// Prefixes of subjects.
     pub prefixes: BTreeSet<String>,
     /// Single operations.
     pub indexes: BTreeSet<u64>,
@@ -43,7 +43,7 @@ pub struct Erasure {
     pub through: u64,
 }
 
-/// Why a selection is refused. The texts do not quote it.
+/// Why a selection is rejected. The texts do not quote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
 pub enum InvalidErasure {
@@ -63,9 +63,9 @@ pub enum InvalidErasure {
     Index { index: u64, through: u64 },
 }
 
-impl Erasure {
+impl ErasureSelection {
     /// Checks the selection of a request. The range begins with the first operation.
-    pub fn requested(request: &v1::EraseRequest) -> Result<Self, InvalidErasure> {
+    pub fn from_request(request: &v1::EraseRequest) -> Result<Self, InvalidErasure> {
         match request.subjects.len() + request.prefixes.len() + request.indexes.len() {
             0 => return Err(InvalidErasure::Empty),
             1..=ERASURE_ENTRIES_MAX => {}
@@ -76,7 +76,7 @@ impl Erasure {
             if text.is_empty() {
                 return Err(InvalidErasure::EmptyText);
             }
-            if text.starts_with(RESERVED) {
+            if text.starts_with(RESERVED_PREFIX) {
                 return Err(InvalidErasure::Reserved);
             }
         }
@@ -97,9 +97,9 @@ impl Erasure {
         })
     }
 
-    /// The erasure that an operation is, if any.
+    /// Decodes an `$erase` operation; `None` for any other operation.
     #[inline]
-    pub fn of(operation: &Operation) -> Option<Self> {
+    pub fn of(operation: &LogOperation) -> Option<Self> {
         let envelope = &operation.attributes.as_ref()?.envelope;
         if !envelope.has_subject(ERASE_SUBJECT) {
             return None;
@@ -107,7 +107,7 @@ impl Erasure {
         Self::decode(operation.index, &operation.data)
     }
 
-    /// Reads the data of the `$erase` operation at this index. It is `None` for the stub that a restore leaves of an ignored erasure.
+    /// Reads the data of the `$erase` operation at this index. It is `None` for the tombstone that a restore leaves of an ignored erasure.
     pub fn decode(index: OperationIndex, data: &[u8]) -> Option<Self> {
         let erasure: Self = serde_json::from_slice(data).ok()?;
         (erasure.through < index.0).then_some(erasure)
@@ -126,20 +126,20 @@ impl Erasure {
     }
 
     /// Whether it has subjects or prefixes.
-    pub fn has_texts(&self) -> bool {
+    pub fn has_subjects_or_prefixes(&self) -> bool {
         !self.subjects.is_empty() || !self.prefixes.is_empty()
     }
 
     /// Whether it selects the operations of this subject, as far as they are in its range.
-    pub fn names(&self, subject: &str) -> bool {
+    pub fn matches_subject(&self, subject: &str) -> bool {
         self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
     }
 
     /// Whether it selects this operation.
     pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
         self.range().contains(&index)
-            && !subject.starts_with(RESERVED)
-            && (self.indexes.contains(&index.0) || self.names(subject))
+            && !subject.starts_with(RESERVED_PREFIX)
+            && (self.indexes.contains(&index.0) || self.matches_subject(subject))
     }
 
     /// Whether it selects one of the operations from `first` to `last` by its index.
@@ -151,27 +151,27 @@ impl Erasure {
     /// Whether it may select one of the operations from `first` to `last`, whatever their subjects are.
     pub fn may_select_in(&self, first: OperationIndex, last: OperationIndex) -> bool {
         let overlaps = self.from.max(first.0) <= self.through.min(last.0);
-        overlaps && self.has_texts() || self.has_index_in(first, last)
+        overlaps && self.has_subjects_or_prefixes() || self.has_index_in(first, last)
     }
 }
 
-/// The envelope of a stub with this valid subject.
-pub fn stub_envelope(subject: &str) -> Envelope {
+/// The envelope of a tombstone with this valid subject.
+pub fn tombstone_envelope(subject: &str) -> Envelope {
     Envelope::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
 }
 
-/// Replaces the data and the headers of an operation by those of a stub.
-pub fn make_stub(data: &mut Bytes, attributes: Option<&mut Attributes>) {
-    *data = Bytes::from_static(STUB_DATA);
+/// Replaces the data and the headers of an operation by those of a tombstone.
+pub fn make_tombstone(data: &mut Bytes, attributes: Option<&mut Attributes>) {
+    *data = Bytes::from_static(TOMBSTONE_DATA);
     if let Some(attributes) = attributes {
-        attributes.envelope = stub_envelope(attributes.envelope.subject());
+        attributes.envelope = tombstone_envelope(attributes.envelope.subject());
     }
 }
 
-impl Operation {
-    /// Turns it into a stub.
+impl LogOperation {
+    /// Turns it into a tombstone.
     pub fn erase(&mut self) {
-        make_stub(&mut self.data, self.attributes.as_mut());
+        make_tombstone(&mut self.data, self.attributes.as_mut());
         self.is_erased = true;
     }
 }

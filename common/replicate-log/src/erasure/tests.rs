@@ -33,15 +33,15 @@ fn bad_selections_are_refused() {
             TooMany(ERASURE_ENTRIES_MAX + 1),
         ),
     ] {
-        assert_eq!(Erasure::requested(&request), Err(expected));
+        assert_eq!(ErasureSelection::from_request(&request), Err(expected));
     }
 }
 
 #[test]
 fn mask_and_erasure_select_only_matches_in_the_range() {
-    let mut erasure = Erasure::requested(&request(&["c/7"], &["ä/", "x"], &[1, 5])).unwrap();
+    let mut erasure = ErasureSelection::from_request(&request(&["c/7"], &["ä/", "x"], &[1, 5])).unwrap();
     erasure.from = 2;
-    let mask = Mask::from_iter([&erasure]);
+    let mask = ErasureMask::from_iter([&erasure]);
     for (index, subject, expected) in [
         (1, "c/7", false),
         (2, "c/7", true),
@@ -69,13 +69,13 @@ fn mask_and_erasure_select_only_matches_in_the_range() {
 
 #[test]
 fn an_erasure_covers_only_earlier_operations() {
-    let erasure = Erasure::requested(&request(&["a"], &[], &[])).unwrap();
+    let erasure = ErasureSelection::from_request(&request(&["a"], &[], &[])).unwrap();
     let (_, data) = erasure.encode();
     assert_eq!(
         data,
         r#"{"subjects":["a"],"prefixes":[],"indexes":[],"from":1,"through":9}"#
     );
-    assert_eq!(Erasure::decode(OperationIndex(10), &data), Some(erasure));
-    assert_eq!(Erasure::decode(OperationIndex(9), &data), None);
-    assert_eq!(Erasure::decode(OperationIndex(10), STUB_DATA), None);
+    assert_eq!(ErasureSelection::decode(OperationIndex(10), &data), Some(erasure));
+    assert_eq!(ErasureSelection::decode(OperationIndex(9), &data), None);
+    assert_eq!(ErasureSelection::decode(OperationIndex(10), TOMBSTONE_DATA), None);
 }

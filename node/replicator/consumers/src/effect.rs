@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_replicate_log::Checkpoint;
+use raftlog_replicate_log::EpochCheckpoint;
 
 use crate::api::{CallId, Refusal, Response};
 use crate::read::{Generation, Read};
@@ -18,7 +18,7 @@ pub enum Effect {
     /// Abandon the reads of this generation, whose results are no longer needed.
     Forget(Generation),
     /// Send this checkpoint to the node, which appends it to the log.
-    Checkpoint(Checkpoint),
+    Checkpoint(EpochCheckpoint),
     /// Log that subjects or prefixes were removed from a filter.
     Narrowed {
         /// The name of the consumer.

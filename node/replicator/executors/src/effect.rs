@@ -5,7 +5,9 @@ use std::fmt;
 use bytes::Bytes;
 use raftlog_history::Busy;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{Cause, Operation, OperationPosition, Outputs, ParkingReport, StreamId};
+use raftlog_replicate_log::{
+    LogOperation, NotExecutedReason, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorStreamId,
+};
 use raftlog_storage::{FileName, Op, OpId};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
@@ -19,7 +21,7 @@ pub enum ExecutionEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(OpId, Op),
     /// Send the node the parked set. Only the latest matters.
-    Parking(StreamId, ParkingReport),
+    Parking(ReplicatorStreamId, ParkedSetReport),
     /// Pass this on to the executor.
     Order(Order),
     /// Print this line.
@@ -63,7 +65,7 @@ pub enum Order {
     /// Whether the executor may park further operations.
     MayPark(bool),
     /// The answer to [`ExecutorEvent::LoadParked`]: those of the operations that are parked.
-    Loaded(Vec<Operation>),
+    Loaded(Vec<LogOperation>),
     /// Pass a command to the executor, which answers in an [`ExecutorEvent::Report`].
     Command {
         /// The ID from [`ExecutorEvent::Command`].
@@ -72,7 +74,7 @@ pub enum Order {
         command: Command,
     },
     /// The drops and skips of these operations are durable, so clients may learn of them.
-    Decided(Vec<(OperationIndex, Cause)>),
+    Decided(Vec<(OperationIndex, NotExecutedReason)>),
     /// The effect of a command on this many operations is durable, which the executor waits to hear. Or the command has failed.
     Answer(CommandId, Result<u64, CommandError>),
     /// Reconnect the executor: [`ExecutorEvent::ExecutorDetached`] follows, and then
@@ -133,7 +135,7 @@ pub enum ExecutorEvent {
     /// The connected state machine reports the number of its newest output.
     Emitted(u64),
     /// The answer to [`Order::FetchOutputs`].
-    Outputs(Outputs),
+    Outputs(OutputBatch),
     /// The executor has disconnected. The operations that it was given and has not reported as executed count
     /// as not executed.
     ExecutorDetached,
@@ -164,7 +166,7 @@ pub enum ExecutorEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     /// Never empty.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<LogOperation>,
     /// The term that the node leads, if only the leader's replicator executes. It is sent with every call, so
     /// that an endpoint can reject calls of an outdated leader.
     pub leader_term: Option<Term>,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{FileName, Op, OpId, Ticket};
 use thiserror::Error;
 
@@ -41,7 +41,7 @@ pub enum LogEvent {
     /// Pass this to [`Log::persisted`](crate::Log::persisted).
     Persisted(Ticket),
     /// The answer to a read. It is empty if the first operation was dropped meanwhile.
-    Read(Purpose, Vec<Operation>),
+    Read(Purpose, Vec<LogOperation>),
     /// The read for this [`Purpose::Fetch`] needs a damaged chunk.
     FetchFailed(u64, DamagedChunk),
     /// Pass this to [`Log::disk_full_changed`](crate::Log::disk_full_changed).

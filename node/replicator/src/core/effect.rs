@@ -8,7 +8,8 @@ use raftlog_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, Sna
 use raftlog_history::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
-    Operation, OperationPosition, Outputs, ParkingReport, Position, Progress, StreamId,
+    LogOperation, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStreamId,
 };
 use raftlog_storage::{Op, OpId};
 use thiserror::Error;
@@ -27,25 +28,25 @@ pub enum Effect {
     /// Carry this out, and return the result as [`Event::Searched`](super::Event::Searched).
     Search(raftlog_history::Search),
     /// Send the position to the node, before anything else on the stream.
-    Position(StreamId, Position),
+    Position(ReplicatorStreamId, ReplicatorPosition),
     /// Send the progress to the node. Only the latest progress matters.
-    Progress(StreamId, Progress),
+    Progress(ReplicatorStreamId, ReplicatorProgress),
     /// Send the node the parked set. Only the latest matters.
-    Parking(StreamId, ParkingReport),
+    Parking(ReplicatorStreamId, ParkedSetReport),
     /// Send the node the outputs that it requested.
-    Outputs(StreamId, Outputs),
+    Outputs(ReplicatorStreamId, OutputBatch),
     /// Send the node the snapshot that it requested. Only the latest snapshot matters.
-    Snapshot(StreamId, Snapshot),
+    Snapshot(ReplicatorStreamId, Snapshot),
     /// Ask the node for a read index.
-    AskReadIndex(StreamId, ReadIndexId),
+    AskReadIndex(ReplicatorStreamId, ReadIndexId),
     /// End the stream.
-    Close(StreamId, Refusal),
+    Close(ReplicatorStreamId, Refusal),
     /// Pass this on to the executor.
     Executor(Order),
     /// Pass a query to the executor, and its answer to the node.
     Query {
         /// The stream that the query came on.
-        stream: StreamId,
+        stream: ReplicatorStreamId,
         /// The node's ID for the query.
         id: u64,
         /// The last executed operation. The answer must come from this state or a later state.
@@ -60,7 +61,7 @@ pub enum Effect {
         /// The request's ID.
         id: FetchId,
         /// Consecutive operations from the requested index on; empty if that index is not committed yet.
-        result: Result<Vec<Operation>, FetchError>,
+        result: Result<Vec<LogOperation>, FetchError>,
         /// The commit index.
         commit: OperationIndex,
     },

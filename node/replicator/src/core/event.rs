@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raftlog_executors::ExecutorEvent;
 use raftlog_history::Compressed;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ChunkRange, Hello, StreamId, ToReplicator};
+use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
 use raftlog_storage::{DiskError, OpId, Outcome};
 use raftlog_time::UnixMicros;
 
@@ -23,21 +23,21 @@ pub enum Event {
     /// A node opened a stream. It replaces the stream before it.
     NodeOpened {
         /// The new stream.
-        stream: StreamId,
+        stream: ReplicatorStreamId,
         /// The node's first message.
-        hello: Hello,
+        hello: NodeHandshake,
     },
     /// The node sent another message. [`ToReplicator::ResultsWanted`] is for the driver: the core ignores it.
     Received {
         /// The stream that the message came on.
-        stream: StreamId,
+        stream: ReplicatorStreamId,
         /// The message.
         message: ToReplicator,
     },
     /// The stream ended or broke.
     NodeClosed {
         /// The stream.
-        stream: StreamId,
+        stream: ReplicatorStreamId,
     },
     /// The result of an [`Effect::Disk`](super::Effect::Disk).
     Disk(OpId, Result<Outcome, DiskError>),

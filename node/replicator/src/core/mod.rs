@@ -62,6 +62,6 @@ pub use status::{Readiness, Status};
 
 pub use raftlog_application::replicated_state::Parent;
 pub use raftlog_replicate_log::{
-    Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot, StreamId,
-    ToReplicator,
+    LeadershipUpdate, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
 };

@@ -11,8 +11,8 @@ use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
-    ErasureProgress, Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId,
-    ToReplicator,
+    ErasureProgress, LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_storage::{Disk, OpenError};
 
@@ -198,7 +198,7 @@ impl Replicator {
     }
 
     /// The stream of the node whose messages count now.
-    pub fn stream(&self) -> Option<StreamId> {
+    pub fn stream(&self) -> Option<ReplicatorStreamId> {
         self.link.stream()
     }
 
@@ -223,10 +223,10 @@ impl Replicator {
     }
 
     /// The position that a node receives when it connects.
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> ReplicatorPosition {
         let first = self.log.first_index();
         let last = self.log.last();
-        Position {
+        ReplicatorPosition {
             cluster_id: self.pairing.cluster(),
             member_id: self.pairing.member(),
             first_index: if last.index < first {
@@ -250,9 +250,9 @@ impl Replicator {
     }
 
     /// The indexes that the node is told whenever they change.
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> ReplicatorProgress {
         let on_disk = self.log.writing().durable_executed();
-        Progress {
+        ReplicatorProgress {
             last_index: self.log.last().index,
             commit_index: self.log.commit().index,
             executed_index: self.execution.executed().index,
@@ -271,8 +271,8 @@ impl Replicator {
     /// index and the commit index, and the executor is about to report on those operations. If the executor takes long, the wait ends
     /// with the next write: after
     /// [`LogConfig::write_delay`](raftlog_history::LogConfig::write_delay), or well before the node has to stop sending.
-    pub fn may_delay(&self, progress: Progress, told: Progress) -> bool {
-        let confirmed = Progress {
+    pub fn may_delay(&self, progress: ReplicatorProgress, told: ReplicatorProgress) -> bool {
+        let confirmed = ReplicatorProgress {
             last_index: progress.last_index,
             commit_index: progress.commit_index,
             ..told
@@ -475,7 +475,7 @@ impl Replicator {
         }
     }
 
-    fn node_opened(&mut self, stream: StreamId, hello: &Hello) {
+    fn node_opened(&mut self, stream: ReplicatorStreamId, hello: &NodeHandshake) {
         let admission = Admission {
             node: self.config.log.node,
             cluster: self.pairing.cluster(),
@@ -507,7 +507,7 @@ impl Replicator {
     }
 
     /// Handles a message on the open stream.
-    fn received(&mut self, stream: StreamId, message: ToReplicator) -> Result<(), Rejected> {
+    fn received(&mut self, stream: ReplicatorStreamId, message: ToReplicator) -> Result<(), Rejected> {
         let has_started = self.link.started().is_some();
         let committed = self.log.commit().index;
         let effects = &mut self.effects;
@@ -546,7 +546,7 @@ impl Replicator {
                 .parking
                 .committed(stream, parking, committed)
                 .map_err(Rejected::Protocol)?,
-            ToReplicator::ReadAnswer { id, index } => {
+            ToReplicator::ReadIndexResponse { id, index } => {
                 self.read_indexes
                     .answered(ReadIndexId(id), index, committed, effects);
             }
@@ -572,7 +572,7 @@ impl Replicator {
                     .iter()
                     .rfind(|it| it.ends_submission() || !copied.more_follow);
                 let commit = last_whole.map_or(committed, |operation| operation.index);
-                self.log.note_source(copied.obeys_through());
+                self.log.note_source(copied.erasures_applied_through());
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
                 self.commit_to(commit.min(agreed));
             }
@@ -608,7 +608,7 @@ impl Replicator {
         taken.map_err(|why| Rejected::Protocol(snapshot.problem(&why)))
     }
 
-    fn start(&mut self, action: StartAction, commit: OperationIndex) -> Result<(), Rejected> {
+    fn start(&mut self, action: ReplicatorStartAction, commit: OperationIndex) -> Result<(), Rejected> {
         if self.is_restoring() {
             let what = "it sent a start message while a snapshot is being restored";
             return Err(Rejected::Protocol(anyhow!(what)));
@@ -623,12 +623,12 @@ impl Replicator {
             &mut self.log,
             &mut self.effects,
         )?;
-        self.pair(matches!(action, StartAction::WaitUntil(_)));
-        if let StartAction::WaitUntil(until) = action {
+        self.pair(matches!(action, ReplicatorStartAction::WaitUntil(_)));
+        if let ReplicatorStartAction::WaitUntil(until) = action {
             let node = self.config.log.node;
             self.notice(Notice::Waiting { node, until });
         }
-        if let StartAction::BeginAfter(position) = action {
+        if let ReplicatorStartAction::BeginAfter(position) = action {
             self.log
                 .install(position, &self.durable_state(), &mut self.effects);
             // No state comes with the position. A state machine reports its own again, and then gets a snapshot.
@@ -700,7 +700,7 @@ impl Replicator {
 
     /// Drops the node's stream and everything that depends on it, and returns its ID. It does not tell the driver: unless the stream has
     /// already ended, the caller has to push `Effect::Close`.
-    fn take_stream(&mut self) -> Option<StreamId> {
+    fn take_stream(&mut self) -> Option<ReplicatorStreamId> {
         let stream = self.link.stream()?;
         self.read_indexes.node_disconnected(&mut self.effects);
         self.link.close(&mut self.effects);
@@ -716,7 +716,7 @@ impl Replicator {
         }
     }
 
-    fn refuse(&mut self, stream: StreamId, refusal: Refusal) {
+    fn refuse(&mut self, stream: ReplicatorStreamId, refusal: Refusal) {
         self.notice(Notice::Refused(refusal.clone()));
         self.effects.push(Effect::Close(stream, refusal));
     }
@@ -867,7 +867,7 @@ impl Replicator {
         }
     }
 
-    fn read_back(&mut self, purpose: Purpose, operations: Vec<Operation>) {
+    fn read_back(&mut self, purpose: Purpose, operations: Vec<LogOperation>) {
         match purpose {
             Purpose::Execution => {
                 let commit = self.log.commit().index;

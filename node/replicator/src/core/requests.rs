@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftlog_history::{Busy, DamagedChunk, FetchError, Purpose, Reader};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, StreamId};
+use raftlog_replicate_log::{LogOperation, ReplicatorStreamId};
 
 use super::config::Config;
 use super::effect::{Effect, ReadIndexError};
@@ -71,7 +71,7 @@ impl Fetches {
     pub(super) fn read_back(
         &mut self,
         read: u64,
-        result: Result<Vec<Operation>, DamagedChunk>,
+        result: Result<Vec<LogOperation>, DamagedChunk>,
         log: &Reader<'_>,
         effects: &mut Vec<Effect>,
     ) {
@@ -113,7 +113,12 @@ impl ReadIndexes {
     }
 
     /// Asks the node on `stream`, if there is one.
-    pub(super) fn ask(&mut self, id: ReadIndexId, stream: Option<StreamId>, effects: &mut Vec<Effect>) {
+    pub(super) fn ask(
+        &mut self,
+        id: ReadIndexId,
+        stream: Option<ReplicatorStreamId>,
+        effects: &mut Vec<Effect>,
+    ) {
         let count = self.waiting.len();
         effects.push(match stream {
             _ if count >= self.waiting_max => {

@@ -4,7 +4,7 @@ use raftlog_application::replicated_state::Parent;
 use raftlog_executors::ParkedCounts;
 use raftlog_history::{AuditStatus, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{ErasureProgress, KeptHistory, OperationPosition};
+use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory};
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct Status {
     /// Size of the chunks on disk, in bytes.
     pub chunk_bytes: u64,
     /// Present while the node relies on this replicator to keep all operations.
-    pub history: Option<KeptHistory>,
+    pub history: Option<RetainedHistory>,
     /// How far the files obey the erasures.
     pub erasure: ErasureProgress,
     /// Whether they still obey those that were carried out.

@@ -4,18 +4,18 @@
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_proto::v1::ReplicateLogRequest;
-use raftlog_replicate_log::{Hello, ToReplicator};
+use raftlog_replicate_log::{NodeHandshake, ToReplicator};
 
-use crate::core::{Event, StreamId};
+use crate::core::{Event, ReplicatorStreamId};
 
 /// The first `ReplicateLogRequest` of a stream.
-pub fn opened(stream: StreamId, bytes: Bytes) -> Option<Event> {
-    let hello = Hello::decode(&ReplicateLogRequest::decode(bytes).ok()?).ok()?;
+pub fn opened(stream: ReplicatorStreamId, bytes: Bytes) -> Option<Event> {
+    let hello = NodeHandshake::decode(&ReplicateLogRequest::decode(bytes).ok()?).ok()?;
     Some(Event::NodeOpened { stream, hello })
 }
 
 /// A later `ReplicateLogRequest`.
-pub fn received(stream: StreamId, bytes: Bytes) -> Option<Event> {
+pub fn received(stream: ReplicatorStreamId, bytes: Bytes) -> Option<Event> {
     let message = ToReplicator::decode(ReplicateLogRequest::decode(bytes).ok()?).ok()?;
     Some(Event::Received { stream, message })
 }

@@ -15,12 +15,13 @@ use raftlog_history::{FetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{
-    Checkpoint, Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator,
+    EpochCheckpoint, LogOperation, NodeHandshake, OperationPosition, ParkedSetReport, ReplicatorProgress,
+    ToReplicator,
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{ReadIndexError, Status, StreamId};
+use crate::core::{ReadIndexError, ReplicatorStreamId, Status};
 
 /// Maximum number of requests queued for the core.
 const REQUESTS_MAX: usize = 256;
@@ -30,20 +31,20 @@ const FEED_MESSAGES_MAX: usize = 4;
 const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
-pub(super) type Fetched = Result<(Vec<Operation>, OperationIndex), FetchError>;
+pub(super) type Fetched = Result<(Vec<LogOperation>, OperationIndex), FetchError>;
 
 /// A request to the core's task.
 #[derive(Debug)]
 pub(super) enum Request {
     /// A node opened a stream.
     Open {
-        stream: StreamId,
-        hello: Hello,
+        stream: ReplicatorStreamId,
+        hello: NodeHandshake,
         to_node: ToNode,
     },
     /// The stream has ended.
     Close {
-        stream: StreamId,
+        stream: ReplicatorStreamId,
     },
     Fetch {
         from: OperationIndex,
@@ -82,7 +83,7 @@ pub(super) enum Request {
 /// A message of a node after the first.
 #[derive(Debug)]
 pub(super) struct FromNode {
-    pub(super) stream: StreamId,
+    pub(super) stream: ReplicatorStreamId,
     pub(super) message: ToReplicator,
 }
 
@@ -92,13 +93,13 @@ pub(super) struct ToNode {
     /// The position, requests for read indexes and for history, and the status that ends the stream.
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Only the latest progress matters.
-    pub(super) progress: watch::Sender<Progress>,
+    pub(super) progress: watch::Sender<ReplicatorProgress>,
     /// Only the latest status matters.
     pub(super) executor: watch::Sender<Option<ExecutorStatus>>,
     /// Only the latest parked set matters.
-    pub(super) parking: watch::Sender<Option<ParkingReport>>,
+    pub(super) parking: watch::Sender<Option<ParkedSetReport>>,
     /// Only the latest checkpoint of consumers matters: the next of its epoch follows only once the node has committed it.
-    pub(super) checkpoint: watch::Sender<Option<Checkpoint>>,
+    pub(super) checkpoint: watch::Sender<Option<EpochCheckpoint>>,
     /// Chunks of snapshots.
     pub(super) chunks: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Results of operations. If this queue is full, the stream ends, and the node requests the results again
@@ -209,7 +210,7 @@ pub(super) fn channels(
 
 impl Inbox {
     /// Notes the first of these operations that has a subject, before the core gets them.
-    pub(super) fn look_for_subjects(&self, operations: &[Operation]) {
+    pub(super) fn look_for_subjects(&self, operations: &[LogOperation]) {
         if let Some(found) = operations
             .iter()
             .find(|operation| !operation.subject().is_empty())
@@ -227,8 +228,8 @@ impl Inbox {
 
 impl Handle {
     /// The ID for a new stream.
-    pub(super) fn next_stream(&self) -> StreamId {
-        StreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1)
+    pub(super) fn next_stream(&self) -> ReplicatorStreamId {
+        ReplicatorStreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Sends a request to the core.
@@ -375,7 +376,7 @@ impl Source for Handle {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Result<Vec<Operation>, FetchError>> {
+    ) -> Option<Result<Vec<LogOperation>, FetchError>> {
         let fetched = self.fetch(from, to, bytes_max).await.ok()?;
         Some(fetched.map(|(operations, _)| operations))
     }
@@ -388,11 +389,11 @@ impl CommittedLog for Handle {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<Operation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, ReadError> {
         operations(first, Handle::fetch(self, first, last, bytes_max).await)
     }
 
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError> {
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError> {
         Ok(operations(index, Handle::look_up(self, index).await)?.pop())
     }
 
@@ -435,7 +436,10 @@ impl CommittedLog for Handle {
     }
 }
 
-fn operations(from: OperationIndex, fetched: Result<Fetched, Stopping>) -> Result<Vec<Operation>, ReadError> {
+fn operations(
+    from: OperationIndex,
+    fetched: Result<Fetched, Stopping>,
+) -> Result<Vec<LogOperation>, ReadError> {
     match fetched.map_err(|Stopping| ReadError::Stopping)? {
         Ok((operations, _)) => Ok(operations),
         Err(FetchError::Damaged(damaged)) => Err(ReadError::Damaged(damaged)),

@@ -39,14 +39,15 @@ use rand_chacha::ChaCha8Rng;
 
 pub use api::{
     BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, Committed, CommittedTable, Compared,
-    Condition, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy, Found, FromReplicator, HistoryOffer,
-    HistoryState, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId,
-    MemberProgress, MembershipChange, NodeConfig, OperationPosition, Outline, Output, Parent, PeerReport,
-    Position, Progress, Proposal, Query, QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal,
-    ReplicatorEvent, ReplicatorView, Request, RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer,
-    SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness,
-    Standing, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator,
-    TransferRefusal, Transferred, Unreachable, WhyRefused,
+    Condition, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy, ExecutorQueryRejection, Found,
+    FromReplicator, HistoryOffer, HistoryState, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse,
+    Leader, LeadershipUpdate, LookupId, MemberProgress, MembershipChange, NodeConfig, OperationPosition,
+    Outline, Output, Parent, PeerReport, Proposal, Query, QueryRefusal, QueryRejectionKind, QueryResult,
+    ReadCounts, Refusal, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction,
+    ReplicatorView, Request, RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk,
+    SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing,
+    StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    Unreachable,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftlog_access::AccessGuard;
 use raftlog_core::{Input, Leader, Role};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Cause;
+use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -106,8 +106,8 @@ impl OperationsService {
     /// report a skip.
     pub(crate) fn check_not_parked(&self, index: OperationIndex, outcome: &Outcome) -> Result<(), Status> {
         match outcome.not_executed {
-            None | Some(Cause::Skipped) => Ok(()),
-            Some(Cause::Unknown) if !self.results.may_park() => Ok(()),
+            None | Some(NotExecutedReason::Skipped) => Ok(()),
+            Some(NotExecutedReason::Unknown) if !self.results.may_park() => Ok(()),
             Some(cause) => Err(refusal::not_executed(index, cause)),
         }
     }

@@ -6,13 +6,13 @@ use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Cause;
+use raftlog_replicate_log::NotExecutedReason;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
-    BootstrapRefusal, ChangeRefusal, Leader, QueryRefusal, QueryRefused, Refusal, ReplicatorView,
-    SnapshotRefusal, TransferRefusal, WhyRefused,
+    BootstrapRefusal, ChangeRefusal, ExecutorQueryRejection, Leader, QueryRefusal, QueryRejectionKind,
+    Refusal, ReplicatorView, SnapshotRefusal, TransferRefusal,
 };
 
 /// The error for a proposal that failed.
@@ -126,18 +126,18 @@ pub(crate) fn feature_unavailable(needed: FeatureLevel, why: impl Display) -> St
 }
 
 /// The error for a submission whose operation `index` the replicator is done with, and that does not count as executed.
-pub(crate) fn not_executed(index: OperationIndex, cause: Cause) -> Status {
+pub(crate) fn not_executed(index: OperationIndex, cause: NotExecutedReason) -> Status {
     let (cause, why) = match cause {
-        Cause::Parked => ("parked", "it is parked; see 'raftctl parked list'"),
-        Cause::Dropped => (
+        NotExecutedReason::Parked => ("parked", "it is parked; see 'raftctl parked list'"),
+        NotExecutedReason::Dropped => (
             "dropped",
             "it was parked and then dropped, and will not be executed",
         ),
-        Cause::Skipped => (
+        NotExecutedReason::Skipped => (
             "skipped",
             "the executor has given it up and skipped it; see 'raftctl health'",
         ),
-        Cause::Unknown => (
+        NotExecutedReason::Unknown => (
             "unknown",
             "the replicator no longer knows whether it was executed; ask the endpoint",
         ),
@@ -252,13 +252,13 @@ pub(crate) fn query(refusal: QueryRefusal) -> Status {
     }
 }
 
-fn refused_by_executor(refused: QueryRefused) -> Status {
-    let QueryRefused { why, message } = refused;
+fn refused_by_executor(refused: ExecutorQueryRejection) -> Status {
+    let ExecutorQueryRejection { why, message } = refused;
     let (code, reason) = match why {
-        WhyRefused::Busy => (Code::ResourceExhausted, reason::BACKPRESSURE),
-        WhyRefused::Invalid => (Code::InvalidArgument, reason::INVALID_QUERY),
-        WhyRefused::OutOfRange => (Code::OutOfRange, reason::OUT_OF_RANGE),
-        WhyRefused::TooLong => (Code::FailedPrecondition, reason::RESULT_TOO_LONG),
+        QueryRejectionKind::Busy => (Code::ResourceExhausted, reason::BACKPRESSURE),
+        QueryRejectionKind::Invalid => (Code::InvalidArgument, reason::INVALID_QUERY),
+        QueryRejectionKind::OutOfRange => (Code::OutOfRange, reason::OUT_OF_RANGE),
+        QueryRejectionKind::TooLong => (Code::FailedPrecondition, reason::RESULT_TOO_LONG),
     };
     error::status(code, reason, message)
 }
@@ -415,7 +415,7 @@ mod tests {
     use raftlog_proto::v1;
 
     use super::*;
-    use raftlog_core::Progress;
+    use raftlog_core::ReplicatorProgress;
 
     #[test]
     fn obstacles_to_execution_are_named() {
@@ -461,7 +461,7 @@ mod tests {
                 "the executor http of r has stopped: no route",
             ),
         ] {
-            let progress = Progress {
+            let progress = ReplicatorProgress {
                 executed_index: OperationIndex(6),
                 ..Default::default()
             };
@@ -573,7 +573,7 @@ mod tests {
         };
         let executor = |why| {
             let message = "no".to_owned();
-            Refusal::Executor(QueryRefused { why, message })
+            Refusal::Executor(ExecutorQueryRejection { why, message })
         };
         let late = |executed| Refusal::NotExecutedInTime {
             index: OperationIndex(9),
@@ -609,22 +609,22 @@ mod tests {
                 reason::NOT_EXECUTED,
             ),
             (
-                executor(WhyRefused::Busy),
+                executor(QueryRejectionKind::Busy),
                 Code::ResourceExhausted,
                 reason::BACKPRESSURE,
             ),
             (
-                executor(WhyRefused::Invalid),
+                executor(QueryRejectionKind::Invalid),
                 Code::InvalidArgument,
                 reason::INVALID_QUERY,
             ),
             (
-                executor(WhyRefused::OutOfRange),
+                executor(QueryRejectionKind::OutOfRange),
                 Code::OutOfRange,
                 reason::OUT_OF_RANGE,
             ),
             (
-                executor(WhyRefused::TooLong),
+                executor(QueryRejectionKind::TooLong),
                 Code::FailedPrecondition,
                 reason::RESULT_TOO_LONG,
             ),

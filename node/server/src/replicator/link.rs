@@ -11,9 +11,9 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::relayed::REFUSES_ERASURE;
+use raftlog_replicate_log::relayed::REJECTS_ERASURE;
 use raftlog_replicate_log::{
-    ACCEPTS_PACKED_FEED, FromReplicator, Hello, OperationResult, PROTOCOL_VERSION, unpack_feed,
+    ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
 use raftlog_time::{Backoff, jitter};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -141,7 +141,7 @@ impl ReplicatorLink {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let (requests, outgoing) = mpsc::channel(1);
         let status = self.core.published();
-        let hello = Hello {
+        let hello = NodeHandshake {
             cluster_id: cluster,
             member_id: status.member_id,
             node: self.config.node,
@@ -153,7 +153,7 @@ impl ReplicatorLink {
         }
         let mut request = Request::new(ReceiverStream::new(outgoing));
         if !self.config.allow_erasure {
-            request.metadata_mut().insert(REFUSES_ERASURE, 1.into());
+            request.metadata_mut().insert(REJECTS_ERASURE, 1.into());
         }
         let opening = client.replicate_log(request);
         let responses = match tokio::time::timeout(TIMEOUT, opening).await {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftlog_proto::v1::ExecutionOutcomes;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Cause;
+use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{Notify, oneshot};
 
 use crate::telemetry::metrics::Level;
@@ -33,7 +33,7 @@ pub(crate) struct Outcome {
     /// Whether it was given up instead of executed; `None` if that is unknown.
     pub(crate) skipped: Option<bool>,
     /// Why the operation was not executed. It is `None` if it was, and also if the replicator is of an old version.
-    pub(crate) not_executed: Option<Cause>,
+    pub(crate) not_executed: Option<NotExecutedReason>,
 }
 
 /// The clients that wait for results. Clones share them.

@@ -206,7 +206,7 @@ pub(crate) mod tests {
     use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 
     use super::*;
-    use raftlog_core::{Leader, Progress, ReadCounts, ReplicatorView};
+    use raftlog_core::{Leader, ReadCounts, ReplicatorProgress, ReplicatorView};
 
     pub(crate) fn follower() -> Status {
         Status {
@@ -240,9 +240,9 @@ pub(crate) mod tests {
             soundness: raftlog_core::Soundness::NoStateMachine,
             replicator: ReplicatorView {
                 connected: true,
-                progress: Progress {
+                progress: ReplicatorProgress {
                     executed_index: OperationIndex(5),
-                    ..Progress::default()
+                    ..ReplicatorProgress::default()
                 },
                 executor: None,
                 client_port: 6001,

@@ -16,7 +16,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_replicate_log::{PackedOperations, ToReplicator};
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_storage::Record;
 use raftlog_time::UnixMicros;
 
@@ -93,10 +93,10 @@ fn log() -> (Vec<Entry>, ReplicatedState) {
     (entries.collect(), replicated_state)
 }
 
-fn operations() -> Vec<Operation> {
+fn operations() -> Vec<LogOperation> {
     let mut operations = Vec::new();
     for entry in log().0 {
-        Operation::extend_from(&mut operations, &entry);
+        LogOperation::extend_from(&mut operations, &entry);
     }
     operations
 }
@@ -226,7 +226,7 @@ fn replicator_packed() -> Vec<u8> {
 }
 
 pub(super) fn archived(has_attributes: bool) -> Vec<segment::ArchivedOperation> {
-    let archived = |operation: Operation| {
+    let archived = |operation: LogOperation| {
         let attributes = operation.attributes.filter(|_| has_attributes);
         segment::ArchivedOperation {
             position: ArchivePosition {

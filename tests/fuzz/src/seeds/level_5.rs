@@ -6,7 +6,7 @@ use raftlog_archive::segment;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::{self, LeaseAction};
-use raftlog_replicate_log::erasure::make_stub;
+use raftlog_replicate_log::erasure::make_tombstone;
 
 use super::level_3::archived;
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};
@@ -33,7 +33,7 @@ fn compressed_segment() -> Vec<u8> {
     let has_attributes = true;
     let mut operations = archived(has_attributes);
     let first = &mut operations[0];
-    make_stub(&mut first.data, first.attributes.as_mut());
+    make_tombstone(&mut first.data, first.attributes.as_mut());
     first.is_erased = true;
     segment::encode_compressed(CLUSTER, ArchivePosition::at(0), &operations).expect("there are operations")
 }

@@ -16,7 +16,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
-use raftlog_replicator::core::Operation;
+use raftlog_replicator::core::LogOperation;
 use raftlog_storage::Record;
 use raftlog_storage::identity::{Binary, Identity};
 
@@ -187,8 +187,8 @@ fn hard_state() -> Vec<u8> {
     bytes
 }
 
-fn first_operation() -> Operation {
-    Operation {
+fn first_operation() -> LogOperation {
+    LogOperation {
         index: OperationIndex(1),
         term: Term(1),
         running_hash: raftlog_application::entry::running_hash(0, OperationIndex(1), Term(1), b"operation-1"),

@@ -10,7 +10,7 @@ use raftlog_core::Input;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{ConsumersControl, FromReplicator, Operation};
+use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
 use raftlog_replicator::core::{Event, FetchId};
 use raftlog_time::Time;
 use rand::SeedableRng as _;
@@ -375,7 +375,7 @@ impl Cluster {
     }
 
     /// Takes the operations that a replicator has read, or none if that has failed.
-    pub(super) fn fetched_for_consumers(&mut self, id: FetchId, fetched: &[Operation]) -> Option<()> {
+    pub(super) fn fetched_for_consumers(&mut self, id: FetchId, fetched: &[LogOperation]) -> Option<()> {
         let Fetch { reader, read, .. } = self.consuming.as_mut()?.fetches.remove(&id.0)?;
         let mut operations = Vec::new();
         let mut bytes = 0;

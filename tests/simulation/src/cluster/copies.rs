@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_core::CopyRequest;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, Operation};
+use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
 use raftlog_replicator::core::{Event, FetchId};
 use rand::RngExt;
 
@@ -66,7 +66,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn fetched_for_copy(&mut self, source: NodeNumber, id: FetchId, operations: Vec<Operation>) {
+    pub(super) fn fetched_for_copy(
+        &mut self,
+        source: NodeNumber,
+        id: FetchId,
+        operations: Vec<LogOperation>,
+    ) {
         let (call, commit) = self.copies.pending.remove(&id.0).expect("a fetch has one answer");
         if !operations.is_empty() && commit < self.promised_erasure(call.by, Process::Node) {
             self.count(Seen::CopyLags);
@@ -78,7 +83,7 @@ impl Cluster {
         &mut self,
         source: NodeNumber,
         call: &CopyCall,
-        mut operations: Vec<Operation>,
+        mut operations: Vec<LogOperation>,
         commit: OperationIndex,
     ) {
         if operations.is_empty() {

@@ -7,7 +7,7 @@ use raftlog_application::entry::Operations;
 use raftlog_core::{Input, Proposal, Request};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicator::core::{Event, FetchId};
 use rand::RngExt as _;
 
@@ -109,11 +109,11 @@ impl Cluster {
         self.command(leader, Input::Submit(request));
     }
 
-    fn any_erasure(&mut self, commit: u64) -> Erasure {
-        let mut erasure = Erasure {
+    fn any_erasure(&mut self, commit: u64) -> ErasureSelection {
+        let mut erasure = ErasureSelection {
             from: 1,
             through: commit,
-            ..Erasure::default()
+            ..ErasureSelection::default()
         };
         if self.one_in(4) {
             erasure.through = self.random.random_range(1..=commit);

@@ -7,7 +7,7 @@ use raftlog_core::{HistoryState, NodeConfig};
 use raftlog_history::DamagedChunk;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::KeptHistory;
+use raftlog_replicate_log::RetainedHistory;
 
 use super::processes::Process;
 use super::recovery::Survivor;
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// Takes a replicator's report of what it keeps.
-    pub(super) fn observe_kept(&mut self, number: NodeNumber, kept: KeptHistory) {
+    pub(super) fn observe_kept(&mut self, number: NodeNumber, kept: RetainedHistory) {
         let pod = self.pod(number);
         if kept.kept_through >= pod.kept_through {
             pod.kept_through = kept.kept_through;

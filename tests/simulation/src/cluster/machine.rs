@@ -7,8 +7,10 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use raftlog_executors::{ExecutorEvent, Order, Restore, SnapshotState};
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{FromReplicator, QueryRefused, SnapshotChunk, StateSnapshot, WhyRefused};
-use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
+use raftlog_replicate_log::{
+    ExecutorQueryRejection, FromReplicator, QueryRejectionKind, SnapshotChunk, StateSnapshot,
+};
+use raftlog_replicator::core::{Effect, Event, ReplicatorStreamId, Snapshot};
 use rand::RngExt;
 
 use super::{Cluster, violation};
@@ -231,7 +233,7 @@ impl Cluster {
     }
 
     /// Sends the copy to the node in two pieces.
-    pub(super) fn say_copy(&mut self, number: NodeNumber, stream: StreamId, snapshot: &Snapshot) {
+    pub(super) fn say_copy(&mut self, number: NodeNumber, stream: ReplicatorStreamId, snapshot: &Snapshot) {
         let SnapshotState::Copied { header, bytes } = &snapshot.state else {
             unreachable!("the executor has a state")
         };
@@ -373,12 +375,12 @@ impl Cluster {
         &mut self,
         number: NodeNumber,
         executed: OperationIndex,
-    ) -> Result<Bytes, QueryRefused> {
+    ) -> Result<Bytes, ExecutorQueryRejection> {
         let register = self.random.random_range(0..REGISTERS);
         let machine = &self.pods[&number].machine;
         if !matches!(machine.link, Link::Attached) {
-            return Err(QueryRefused {
-                why: WhyRefused::Busy,
+            return Err(ExecutorQueryRejection {
+                why: QueryRejectionKind::Busy,
                 message: "the state machine is not connected".to_owned(),
             });
         }

@@ -11,7 +11,9 @@ use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteAnswer;
-use raftlog_replicate_log::{ConsumersControl, StartAction, StateSnapshot, ToReplicator, unpack_feed};
+use raftlog_replicate_log::{
+    ConsumersControl, ReplicatorStartAction, StateSnapshot, ToReplicator, unpack_feed,
+};
 use raftlog_storage::Op;
 use raftlog_time::Time;
 
@@ -485,7 +487,7 @@ impl Cluster {
                 operations.last().is_some_and(|last| last.attributes.is_some())
             }
             ToReplicator::Start {
-                action: StartAction::Restore(of),
+                action: ReplicatorStartAction::Restore(of),
                 ..
             } => of.position.attributes_hash != 0,
             _ => false,
@@ -520,7 +522,9 @@ impl Cluster {
             Err(malformed) => return self.judge(malformed_message(number, malformed)),
         };
         if let ToReplicator::Start {
-            action: StartAction::Restore(StateSnapshot { position, .. }) | StartAction::BeginAfter(position),
+            action:
+                ReplicatorStartAction::Restore(StateSnapshot { position, .. })
+                | ReplicatorStartAction::BeginAfter(position),
             ..
         } = &message
         {
@@ -531,11 +535,11 @@ impl Cluster {
         self.judge_version(number, &message);
         match &message {
             ToReplicator::Start { action, .. } => self.count(match action {
-                StartAction::ResumeFrom(_) => Seen::Resumed,
-                StartAction::CutTo(_) => Seen::Cut,
-                StartAction::WaitUntil(_) => Seen::Waits,
-                StartAction::Restore(_) => Seen::Restored,
-                StartAction::BeginAfter(_) => Seen::CopyBeginsLater,
+                ReplicatorStartAction::ResumeFrom(_) => Seen::Resumed,
+                ReplicatorStartAction::TruncateTo(_) => Seen::Cut,
+                ReplicatorStartAction::WaitUntil(_) => Seen::Waits,
+                ReplicatorStartAction::Restore(_) => Seen::Restored,
+                ReplicatorStartAction::BeginAfter(_) => Seen::CopyBeginsLater,
             }),
             ToReplicator::TakeSnapshot { .. } => self.count(Seen::SnapshotOrdered),
             ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorEvent::RestoreTaken),
@@ -552,7 +556,7 @@ impl Cluster {
             | ToReplicator::SealHistory { .. }
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }
-            | ToReplicator::ReadAnswer { .. }
+            | ToReplicator::ReadIndexResponse { .. }
             | ToReplicator::Consumers(_)
             | ToReplicator::ResultsWanted { .. }
             | ToReplicator::OutputsWanted { .. }

@@ -3,7 +3,7 @@
 use raftlog_executors::ExecutorEvent;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicate_log::Outputs;
+use raftlog_replicate_log::OutputBatch;
 use raftlog_replicator::core::Event;
 use rand::RngExt;
 
@@ -28,7 +28,7 @@ impl Cluster {
         self.count(Seen::OutputsFetched);
         let pod = self.pod(number);
         if let Some(replicator) = &mut pod.replicator {
-            let outputs = Outputs::new(after, pod.machine.state.outputs(after, count));
+            let outputs = OutputBatch::new(after, pod.machine.state.outputs(after, count));
             replicator.handle(Event::Executor(ExecutorEvent::Outputs(outputs)));
         }
     }

@@ -10,8 +10,8 @@ use raftlog_executors::scheduler::{
 };
 use raftlog_executors::{ExecutorEvent, Order, SnapshotState};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
-use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
+use raftlog_replicate_log::{FromReplicator, LogOperation, SnapshotChunk, StateSnapshot};
+use raftlog_replicator::core::{Effect, Event, ReplicatorStreamId, Snapshot};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
@@ -182,7 +182,7 @@ impl Cluster {
         self.tell_replicator(number, Event::Executor(ExecutorEvent::Report(report)));
     }
 
-    fn retry(&mut self, number: NodeNumber, operations: Vec<Operation>) {
+    fn retry(&mut self, number: NodeNumber, operations: Vec<LogOperation>) {
         let mut changes = Vec::new();
         for operation in operations {
             let index = operation.index;
@@ -224,7 +224,7 @@ impl Cluster {
     }
 
     /// Delivers, parks or skips an operation of a run.
-    pub(super) fn decide(&mut self, number: NodeNumber, operation: &Operation) -> Option<Change> {
+    pub(super) fn decide(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<Change> {
         if !self.options.parks
             || self.pods[&number]
                 .turn
@@ -256,7 +256,7 @@ impl Cluster {
         self.park(number, &operation)
     }
 
-    fn park(&mut self, number: NodeNumber, operation: &Operation) -> Option<Change> {
+    fn park(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<Change> {
         let index = operation.index;
         let status = self.any_status();
         let turn = self.pod(number).turn.as_mut()?;
@@ -304,7 +304,12 @@ impl Cluster {
     }
 
     /// Sends a snapshot of an executor without state, in several chunks if it has parked operations.
-    pub(super) fn say_snapshot(&mut self, number: NodeNumber, stream: StreamId, snapshot: Snapshot) {
+    pub(super) fn say_snapshot(
+        &mut self,
+        number: NodeNumber,
+        stream: ReplicatorStreamId,
+        snapshot: Snapshot,
+    ) {
         let (mut state, chunk_bytes) = match snapshot.state {
             SnapshotState::Whole(state) => (state, usize::MAX),
             SnapshotState::Parked { head, file, bytes } => {

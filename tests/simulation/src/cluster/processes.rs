@@ -7,8 +7,8 @@ use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
 use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicate_log::{ConsumersControl, Hello, PROTOCOL_VERSION};
-use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, StreamId};
+use raftlog_replicate_log::{ConsumersControl, NodeHandshake, PROTOCOL_VERSION};
+use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, ReplicatorStreamId};
 use raftlog_time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -376,7 +376,7 @@ impl Cluster {
     /// Opens the stream from a node to its replicator.
     pub(super) fn connect(&mut self, number: NodeNumber) {
         self.last_stream += 1;
-        let stream = StreamId(self.last_stream);
+        let stream = ReplicatorStreamId(self.last_stream);
         let now = self.shown(number);
         let pod = self.pod(number);
         pod.stream.connecting = false;
@@ -387,14 +387,14 @@ impl Cluster {
         let Some(cluster) = process.node.cluster_id() else {
             return;
         };
-        let hello = Hello {
+        let hello = NodeHandshake {
             cluster_id: cluster,
             member_id: process.node.member_id(),
             node: number,
             parent: None,
             protocol_version: PROTOCOL_VERSION,
         };
-        let hello = match Hello::decode(&hello.encode()) {
+        let hello = match NodeHandshake::decode(&hello.encode()) {
             Ok(hello) => hello,
             Err(malformed) => return self.judge(malformed_message(number, malformed)),
         };

@@ -9,11 +9,11 @@ use raftlog_executors::SnapshotState;
 use raftlog_history::{Executions, Fork, keep_shared};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::{
-    FromReplicator, Hello, Operation, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
+    FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
 };
-use raftlog_replicator::core::{Config, Effect, Event, Replicator, Snapshot, StreamId};
+use raftlog_replicator::core::{Config, Effect, Event, Replicator, ReplicatorStreamId, Snapshot};
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::Time;
@@ -44,7 +44,7 @@ struct Pair {
     config: Config,
     replicator: Replicator,
     replicator_disk: MemoryDisk,
-    stream: StreamId,
+    stream: ReplicatorStreamId,
     now: Time,
     random: ChaCha8Rng,
 }
@@ -97,7 +97,7 @@ impl Cluster {
             replicator: Replicator::open(config.clone(), &mut replicator_disk, &mut random)?,
             config,
             replicator_disk,
-            stream: StreamId(0),
+            stream: ReplicatorStreamId(0),
             now: self.now,
             random,
         };
@@ -138,8 +138,10 @@ impl Cluster {
     }
 
     /// The replicator has to remove the data of all its stubs, and the node those of the erasures that the new cluster has.
-    fn finish_erasures(&self, pair: &mut Pair, history: &[Operation]) -> anyhow::Result<()> {
-        let last = history.iter().rfind(|operation| Erasure::of(operation).is_some());
+    fn finish_erasures(&self, pair: &mut Pair, history: &[LogOperation]) -> anyhow::Result<()> {
+        let last = history
+            .iter()
+            .rfind(|operation| ErasureSelection::of(operation).is_some());
         let last = last.map_or(OperationIndex(0), |erasure| erasure.index);
         // A node waits for its consumers, which a pair does not serve.
         let includes_node = !self.options.consumers;
@@ -161,7 +163,7 @@ impl Cluster {
 }
 
 /// Whether a replicator keeps this operation of a node, or its stub.
-fn is_same(own: &Operation, kept: &Operation) -> bool {
+fn is_same(own: &LogOperation, kept: &LogOperation) -> bool {
     let mut own = own.clone();
     if kept.is_erased {
         own.erase();
@@ -169,13 +171,17 @@ fn is_same(own: &Operation, kept: &Operation) -> bool {
     own == *kept
 }
 
-fn mask_of(history: &[Operation]) -> Mask {
-    let erasures: Vec<_> = history.iter().filter_map(Erasure::of).collect();
+fn mask_of(history: &[LogOperation]) -> ErasureMask {
+    let erasures: Vec<_> = history.iter().filter_map(ErasureSelection::of).collect();
     erasures.iter().collect()
 }
 
 /// The history after a recovery. It obeys its own erasures, and keeps the replicator's stubs up to `shared`.
-fn expected_history(node: &DurableNode, replicator: &DurableLog, shared: OperationIndex) -> Vec<Operation> {
+fn expected_history(
+    node: &DurableNode,
+    replicator: &DurableLog,
+    shared: OperationIndex,
+) -> Vec<LogOperation> {
     let expected = |index| {
         let kept = replicator.get(index);
         let stub = kept.filter(|kept| kept.is_erased && index <= shared);
@@ -239,8 +245,8 @@ impl Pair {
         self.node
             .handle(self.now, Input::Replicator(ReplicatorEvent::Closed));
         self.replicator.handle(Event::NodeClosed { stream: self.stream });
-        self.stream = StreamId(self.stream.0 + 1);
-        let hello = Hello {
+        self.stream = ReplicatorStreamId(self.stream.0 + 1);
+        let hello = NodeHandshake {
             cluster_id: self.node.cluster_id().expect("a recovered node is a member"),
             member_id: self.node.member_id(),
             node: self.config.log.node,
@@ -296,7 +302,7 @@ impl Pair {
     }
 
     /// Only an erasure waits for a snapshot, and its executor has no state.
-    fn say_snapshot(&mut self, stream: StreamId, snapshot: Snapshot) {
+    fn say_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: Snapshot) {
         if let SnapshotState::Whole(data) = snapshot.state {
             let description = StateSnapshot {
                 position: snapshot.position,
@@ -312,7 +318,7 @@ impl Pair {
         }
     }
 
-    fn say(&mut self, stream: StreamId, message: FromReplicator) {
+    fn say(&mut self, stream: ReplicatorStreamId, message: FromReplicator) {
         if stream == self.stream {
             self.node
                 .handle(self.now, Input::Replicator(ReplicatorEvent::Received(message)));

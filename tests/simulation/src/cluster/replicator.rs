@@ -8,8 +8,10 @@ use raftlog_executors::scheduler::Change;
 use raftlog_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
 use raftlog_history::{LogNotice, Search};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
-use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
+use raftlog_replicate_log::{
+    FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorPosition, ToReplicator,
+};
+use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, ReplicatorStreamId};
 use raftlog_storage::{Op, OpId};
 use rand::RngExt;
 
@@ -101,7 +103,7 @@ impl Cluster {
         {
             self.count(Seen::SnapshotInSubmission);
         }
-        if let Some(Leading { leads, execute_after }) = leading {
+        if let Some(LeadershipUpdate { leads, execute_after }) = leading {
             let verdict = self.invariants.hears_leading(number, life, leads, execute_after);
             self.judge(verdict);
         }
@@ -127,7 +129,7 @@ impl Cluster {
                 if let Some(member) = pod.member {
                     self.invariants.runs_replicator(member, feature_level);
                 }
-                let position = Position {
+                let position = ReplicatorPosition {
                     feature_level,
                     ..position
                 };
@@ -257,7 +259,7 @@ impl Cluster {
         self.judge(verdict);
     }
 
-    pub(super) fn judge_attributes(&mut self, operation: &Operation) {
+    pub(super) fn judge_attributes(&mut self, operation: &LogOperation) {
         let verdict = self
             .invariants
             .submissions
@@ -266,7 +268,12 @@ impl Cluster {
     }
 
     /// The message is encoded and decoded, as on its way through a socket.
-    pub(super) fn say_to_node(&mut self, number: NodeNumber, stream: StreamId, said: FromReplicator) {
+    pub(super) fn say_to_node(
+        &mut self,
+        number: NodeNumber,
+        stream: ReplicatorStreamId,
+        said: FromReplicator,
+    ) {
         let said = match FromReplicator::decode(said.encode()) {
             Ok(said) => said,
             Err(malformed) => return self.judge(malformed_message(number, malformed)),
@@ -389,7 +396,13 @@ impl Cluster {
     }
 
     /// Answers a query. The client only uses the position in the answer, so the result is checked here.
-    fn answer_query(&mut self, number: NodeNumber, stream: StreamId, id: u64, executed: OperationPosition) {
+    fn answer_query(
+        &mut self,
+        number: NodeNumber,
+        stream: ReplicatorStreamId,
+        id: u64,
+        executed: OperationPosition,
+    ) {
         let OperationPosition { index, term, .. } = executed;
         let result = if self.options.state_machine {
             self.query_machine(number, index)
@@ -401,7 +414,7 @@ impl Cluster {
             self.judge(verdict);
             Ok(Bytes::new())
         };
-        let answer = FromReplicator::QueryAnswer {
+        let answer = FromReplicator::QueryResponse {
             id,
             index,
             term,
@@ -431,7 +444,7 @@ impl Cluster {
         &mut self,
         number: NodeNumber,
         id: FetchId,
-        operations: Vec<Operation>,
+        operations: Vec<LogOperation>,
         commit: OperationIndex,
     ) {
         if self.options.erases {
@@ -450,7 +463,7 @@ impl Cluster {
         }
     }
 
-    fn judge_masked(&mut self, operations: &[Operation], commit: OperationIndex) {
+    fn judge_masked(&mut self, operations: &[LogOperation], commit: OperationIndex) {
         for operation in operations {
             if operation.is_erased {
                 self.count(Seen::StubFetched);

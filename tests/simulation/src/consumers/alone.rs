@@ -13,7 +13,7 @@ use raftlog_consumers::{Found, Limits, Purpose, Read, weight};
 use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Checkpoint, ConsumersControl};
+use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::{Time, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -130,7 +130,7 @@ struct Run {
     commit: OperationIndex,
     process: u64,
     epoch: u64,
-    uncommitted: Option<Checkpoint>,
+    uncommitted: Option<EpochCheckpoint>,
 }
 
 impl Run {

@@ -2,7 +2,7 @@
 
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::Time;
 
 use super::lease::{Lease, Standing};
@@ -180,11 +180,11 @@ impl Model {
     /// Takes the `$erase` operations that the core has read. The queues of other subjects have to stay as they are.
     pub(super) fn meet_erasures(&mut self, operations: &[v1::LoggedOperation], log: &Subjects) {
         for operation in operations {
-            let erasure: Erasure =
+            let erasure: ErasureSelection =
                 serde_json::from_slice(&operation.data).expect("only valid erasures are sent");
             self.leases.meet_erasure(|queue| {
                 self.progress.is_one_queue()
-                    || erasure.names(queue)
+                    || erasure.matches_subject(queue)
                     || erasure.indexes.iter().any(|index| **log.of(*index) == *queue)
             });
         }

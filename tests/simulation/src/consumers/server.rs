@@ -14,7 +14,7 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Checkpoint, ConsumersControl};
+use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::{Time, UnixMicros};
 use rand::RngExt as _;
 
@@ -371,7 +371,7 @@ impl Server {
         now: Time,
         name: &str,
         position: OperationIndex,
-        sent: Option<&Checkpoint>,
+        sent: Option<&EpochCheckpoint>,
     ) -> Verdict {
         let Some(&stored) = self.epoch.positions.get(name) else {
             return Ok(());
@@ -438,7 +438,7 @@ impl Server {
         now: Time,
         commit: OperationIndex,
         world: &mut World,
-    ) -> Result<Option<Checkpoint>, Violation> {
+    ) -> Result<Option<EpochCheckpoint>, Violation> {
         // The core has taken acknowledgements and removed entries before it has let leases expire, and has done the rest afterwards.
         let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
             matches!(
@@ -492,7 +492,7 @@ impl Server {
         now: Time,
         effects: Vec<Effect>,
         world: &mut World,
-    ) -> Result<Option<Checkpoint>, Violation> {
+    ) -> Result<Option<EpochCheckpoint>, Violation> {
         let mut sent = None;
         for effect in effects {
             match effect {
@@ -617,7 +617,7 @@ impl Server {
         }
     }
 
-    fn checkpoint(&mut self, checkpoint: &Checkpoint, world: &mut World) -> Verdict {
+    fn checkpoint(&mut self, checkpoint: &EpochCheckpoint, world: &mut World) -> Verdict {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_delivery::{
     AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -24,7 +24,7 @@ impl Endpoint<'_> {
     /// The answer to an attempt that begins now, and how long it takes.
     pub(super) fn call(
         &self,
-        operations: &[Operation],
+        operations: &[LogOperation],
         random: &mut ChaCha8Rng,
     ) -> (AttemptOutcomes, Duration) {
         let mut outcomes = Vec::new();
@@ -48,7 +48,7 @@ impl Endpoint<'_> {
     }
 
     /// Also returns whether the operation hangs.
-    fn execute(&self, operation: &Operation, random: &mut ChaCha8Rng) -> (DeliveryOutcome, bool) {
+    fn execute(&self, operation: &LogOperation, random: &mut ChaCha8Rng) -> (DeliveryOutcome, bool) {
         let is_out = self
             .scenario
             .outages

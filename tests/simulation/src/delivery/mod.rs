@@ -15,7 +15,7 @@ use std::time::Duration;
 use raftlog_executors::scheduler::{Command, CommandId, Effect, Event, Scheduler, Selection, Takeover};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -265,7 +265,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    fn committed(&self, from: OperationIndex, count: usize) -> Vec<Operation> {
+    fn committed(&self, from: OperationIndex, count: usize) -> Vec<LogOperation> {
         let indexes = (from.0..=self.commit.0).take(count);
         indexes
             .map(|index| self.scenario.operation(OperationIndex(index)).clone())

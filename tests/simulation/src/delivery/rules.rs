@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftlog_delivery::{AttemptOutcomes, DeliveryFailureKind};
 use raftlog_executors::scheduler::{AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::scenario::{BATCH_LIMIT, Poison, Scenario};
@@ -93,7 +93,7 @@ impl<'a> Rules<'a> {
         self.tenure.alone.extend(alone.map(|entry| entry.index));
     }
 
-    pub(super) fn looked_at(&mut self, operations: &[Operation]) {
+    pub(super) fn looked_at(&mut self, operations: &[LogOperation]) {
         self.tenure
             .looked_at
             .extend(operations.iter().map(|operation| operation.index));
@@ -119,7 +119,7 @@ impl<'a> Rules<'a> {
         &mut self,
         now: Time,
         id: AttemptId,
-        operations: &[Operation],
+        operations: &[LogOperation],
         state: &State,
     ) -> Verdict {
         let config = &self.scenario.config;
@@ -175,7 +175,7 @@ impl<'a> Rules<'a> {
             let ahead =
                 (state.executed.0 + 1..=index.0).map(|index| self.scenario.operation(OperationIndex(index)));
             let is_inside = ahead.clone().count() <= config.window
-                && ahead.map(Operation::weight).sum::<usize>() <= config.window_bytes;
+                && ahead.map(LogOperation::weight).sum::<usize>() <= config.window_bytes;
             let is_exempt = state.parked.contains_key(&index) || self.tenure.looked_at.contains(&index);
             demand(is_inside || is_exempt, "execution stays within the window", what)?;
         }
@@ -185,7 +185,7 @@ impl<'a> Rules<'a> {
     }
 
     /// An attempt begins only once a crash can no longer undo the retry, drop or skip that has let it begin.
-    pub(super) fn depends_on_durable(&self, operations: &[Operation], store: &Store) -> Verdict {
+    pub(super) fn depends_on_durable(&self, operations: &[LogOperation], store: &Store) -> Verdict {
         let config = &self.scenario.config;
         // Nothing waits for the skips of the policy.
         let is_commanded = config.policy.on_failure != OnFailure::Skip;

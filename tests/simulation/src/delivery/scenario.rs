@@ -7,7 +7,7 @@ use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -40,7 +40,7 @@ pub(super) struct Scenario {
     pub(super) crashes: usize,
     pub(super) commands: usize,
     /// From index 1 on.
-    operations: Vec<(Operation, Option<Poison>)>,
+    operations: Vec<(LogOperation, Option<Poison>)>,
 }
 
 fn one_of<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
@@ -85,11 +85,11 @@ impl Scenario {
         OperationIndex(self.operations.len() as u64)
     }
 
-    fn at(&self, index: OperationIndex) -> &(Operation, Option<Poison>) {
+    fn at(&self, index: OperationIndex) -> &(LogOperation, Option<Poison>) {
         &self.operations[usize::try_from(index.0 - 1).expect("there are few operations")]
     }
 
-    pub(super) fn operation(&self, index: OperationIndex) -> &Operation {
+    pub(super) fn operation(&self, index: OperationIndex) -> &LogOperation {
         &self.at(index).0
     }
 
@@ -97,7 +97,7 @@ impl Scenario {
         self.at(index).1
     }
 
-    pub(super) fn operations(&self) -> impl DoubleEndedIterator<Item = &Operation> {
+    pub(super) fn operations(&self) -> impl DoubleEndedIterator<Item = &LogOperation> {
         self.operations.iter().map(|(operation, _)| operation)
     }
 
@@ -116,7 +116,7 @@ impl Scenario {
 }
 
 /// Operations in bursts of a subject, which may be longer than the window.
-fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(Operation, Option<Poison>)> {
+fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, Option<Poison>)> {
     let all = [
         ("fails", Some(Poison::Fails)),
         ("a", None),
@@ -138,7 +138,7 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(Operation, Opti
                 envelope: Envelope::new(subject, []).expect("the subject is valid"),
                 ..Attributes::default()
             };
-            let operation = Operation {
+            let operation = LogOperation {
                 index: OperationIndex(operations.len() as u64 + 1),
                 term: Term(1),
                 running_hash: 0,

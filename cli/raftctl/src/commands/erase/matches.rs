@@ -8,7 +8,7 @@ use raftlog_client::{Client, Error, OperationLog, Options, Selection};
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{Consumer, ConsumerFilter, ConsumerOrder, ListQueuesRequest, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use serde::Serialize;
 
 use crate::{
@@ -37,7 +37,7 @@ impl ErasureMatches {
     pub(super) async fn count(
         common: &CommandContext,
         client: &Client,
-        erasure: &Erasure,
+        erasure: &ErasureSelection,
         timeout: Duration,
         filter: impl Fn(u64) -> bool,
     ) -> Result<Self, CliError> {
@@ -74,7 +74,7 @@ fn check_permission(common: &CommandContext) -> Result<(), CliError> {
 /// Shows each selected operation to the visitor, in no certain order. Returns the index from which on the members had them.
 pub(super) async fn visit(
     common: &CommandContext,
-    erasure: &Erasure,
+    erasure: &ErasureSelection,
     timeout: Duration,
     mut visitor: impl FnMut(&LoggedOperation),
 ) -> Result<u64, CliError> {
@@ -87,7 +87,7 @@ pub(super) async fn visit(
             ..Options::default()
         },
     )?;
-    let mut visited = Mask::default();
+    let mut visited = ErasureMask::default();
     let mut first = erasure.from;
     for mut part in parts(erasure) {
         part.from = part.from.max(first);
@@ -106,8 +106,8 @@ pub(super) async fn visit(
 
 async fn visit_part(
     log: &OperationLog,
-    part: &Erasure,
-    visited: &Mask,
+    part: &ErasureSelection,
+    visited: &ErasureMask,
     visitor: &mut impl FnMut(&LoggedOperation),
 ) -> Result<(), Error> {
     if part.range().is_empty() {
@@ -132,21 +132,21 @@ async fn visit_part(
 }
 
 /// Splits an erasure into parts that one read can find.
-fn parts(erasure: &Erasure) -> Vec<Erasure> {
-    let empty = Erasure {
+fn parts(erasure: &ErasureSelection) -> Vec<ErasureSelection> {
+    let empty = ErasureSelection {
         from: erasure.from,
         through: erasure.through,
-        ..Erasure::default()
+        ..ErasureSelection::default()
     };
     let mut parts = Vec::new();
     for subjects in Vec::from_iter(erasure.subjects.clone()).chunks(FILTERS_MAX) {
-        parts.push(Erasure {
+        parts.push(ErasureSelection {
             subjects: subjects.iter().cloned().collect(),
             ..empty.clone()
         });
     }
     for prefixes in Vec::from_iter(erasure.prefixes.clone()).chunks(FILTERS_MAX) {
-        parts.push(Erasure {
+        parts.push(ErasureSelection {
             prefixes: prefixes.iter().cloned().collect(),
             ..empty.clone()
         });
@@ -156,11 +156,11 @@ fn parts(erasure: &Erasure) -> Vec<Erasure> {
         .range(..=erasure.through)
         .filter(|index| **index >= erasure.from)
     {
-        parts.push(Erasure {
+        parts.push(ErasureSelection {
             indexes: [index].into(),
             from: index,
             through: index,
-            ..Erasure::default()
+            ..ErasureSelection::default()
         });
     }
     parts
@@ -238,7 +238,7 @@ impl ConsumerBacklog {
 }
 
 /// The lines before the confirmation prompt.
-pub(super) fn describe(matches: Option<&ErasureMatches>, erasure: &Erasure) -> String {
+pub(super) fn describe(matches: Option<&ErasureMatches>, erasure: &ErasureSelection) -> String {
     let Some(matches) = matches else {
         return format!(
             "The selection may match operations from {} to {}.",

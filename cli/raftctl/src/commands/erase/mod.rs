@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use raftlog_archive::ArchiveLocation;
 use raftlog_proto::v1::EraseRequest;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use serde::Serialize;
 
 use crate::{
@@ -130,7 +130,7 @@ pub(crate) async fn run(common: &CommandContext, arguments: &EraseArgs) -> Resul
 }
 
 async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), CliError> {
-    let selection = Erasure::requested(&EraseRequest {
+    let selection = ErasureSelection::from_request(&EraseRequest {
         through: u64::MAX,
         ..arguments.request()
     })
@@ -142,7 +142,7 @@ async fn erase(common: &CommandContext, arguments: &EraseArgs) -> Result<(), Cli
             ..arguments.request()
         })
         .await?;
-    let erasure = Erasure {
+    let erasure = ErasureSelection {
         from: range.first_index,
         through: range.through,
         ..selection

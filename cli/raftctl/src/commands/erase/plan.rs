@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raftlog_client::Client;
 use raftlog_proto::ERASURE_ENTRIES_MAX;
 use raftlog_proto::v1::{EraseRequest, LoggedOperation};
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 
 use super::{EraseArgs, matches};
 use crate::{archives::print_warning, common::CommandContext, failure::CliError, original_time, text::count};
@@ -33,7 +33,7 @@ impl OldImportedOperations {
         common: &CommandContext,
         client: &Client,
         arguments: &EraseArgs,
-        erasure: &Erasure,
+        erasure: &ErasureSelection,
     ) -> Result<Self, CliError> {
         let mut found = Self::default();
         let mut request = EraseRequest {
@@ -47,7 +47,7 @@ impl OldImportedOperations {
         if whole.first_index == 0 || whole.through <= erasure.through {
             return Ok(found);
         }
-        let mut later = Erasure {
+        let mut later = ErasureSelection {
             from: whole.first_index.max(erasure.through + 1),
             through: whole.through,
             ..erasure.clone()
@@ -102,7 +102,7 @@ impl OldImportedOperations {
 /// The operations that a command erases: a range of its selection, and single imported operations after that.
 pub(super) struct ErasurePlan {
     /// The selection, from the first to the last operation that is erased. It begins at index 0 if nothing matches.
-    pub(super) span: Erasure,
+    pub(super) span: ErasureSelection,
     /// The number of operations that are old enough only by their original time; `None` if they could not be read.
     pub(super) old_imports: Option<u64>,
     range: Option<EraseRequest>,
@@ -115,7 +115,7 @@ impl ErasurePlan {
         common: &CommandContext,
         client: &Client,
         arguments: &EraseArgs,
-        mut span: Erasure,
+        mut span: ErasureSelection,
     ) -> Result<Self, CliError> {
         let imports = match Box::pin(OldImportedOperations::find(common, client, arguments, &span)).await {
             Err(CliError::Exit { message, .. }) if !arguments.original_time => {

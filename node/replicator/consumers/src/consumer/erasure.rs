@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_time::Time;
 
 use super::Consumer;
@@ -69,7 +69,7 @@ impl Consumer {
             Found::Operations { operations, through } => {
                 for erasure in operations
                     .iter()
-                    .filter_map(|it| Erasure::decode(OperationIndex(it.index), &it.data))
+                    .filter_map(|it| ErasureSelection::decode(OperationIndex(it.index), &it.data))
                 {
                     self.obey(now, &erasure);
                     self.clear_errors_of_batches(&erasure);
@@ -82,7 +82,7 @@ impl Consumer {
         self.unstored.concerns_workers = true;
     }
 
-    fn obey(&mut self, now: Time, erasure: &Erasure) {
+    fn obey(&mut self, now: Time, erasure: &ErasureSelection) {
         let order = self.settings.order;
         let concerns_filter = self.may_match(erasure);
         let concerns = |subject: &str, queue: &Queue| {
@@ -90,7 +90,9 @@ impl Consumer {
             let is_in_range = erasure.may_select_in(first, queue.last);
             let is_named = match order {
                 // An error may also quote operations of its subject that are done.
-                Order::Subject => erasure.subjects.contains(subject) || is_in_range && erasure.names(subject),
+                Order::Subject => {
+                    erasure.subjects.contains(subject) || is_in_range && erasure.matches_subject(subject)
+                }
                 Order::Log => is_in_range && concerns_filter,
             };
             let leased = queue.lease.iter().flat_map(|lease| &lease.operations);
@@ -117,7 +119,7 @@ impl Consumer {
     }
 
     /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.
-    fn clear_errors_of_batches(&mut self, erasure: &Erasure) {
+    fn clear_errors_of_batches(&mut self, erasure: &ErasureSelection) {
         let may_quote = |_: &str, queue: &Queue| {
             !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
         };
@@ -127,11 +129,11 @@ impl Consumer {
     }
 
     /// Whether an operation can match both the filter and the texts of an erasure.
-    fn may_match(&self, erasure: &Erasure) -> bool {
+    fn may_match(&self, erasure: &ErasureSelection) -> bool {
         let own = &self.settings.filter;
         let mut own_texts = own.subjects.iter().chain(&own.prefixes);
         let mut texts = erasure.subjects.iter().chain(&erasure.prefixes);
-        texts.any(|text| filter::matches(own, text)) || own_texts.any(|text| erasure.names(text))
+        texts.any(|text| filter::matches(own, text)) || own_texts.any(|text| erasure.matches_subject(text))
     }
 
     /// Drops what the workers with erased data have reported since the last poll.

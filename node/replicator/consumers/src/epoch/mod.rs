@@ -14,7 +14,7 @@ use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Table};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Checkpoint;
+use raftlog_replicate_log::EpochCheckpoint;
 use raftlog_time::Time;
 
 use crate::api::{CallId, Refusal, Response};
@@ -367,7 +367,7 @@ impl Epoch {
         if is_last {
             self.phase = Phase::HandedOver;
         }
-        context.effects.push(Effect::Checkpoint(Checkpoint {
+        context.effects.push(Effect::Checkpoint(EpochCheckpoint {
             epoch: self.number,
             changes: Arc::new(changes),
             is_last,

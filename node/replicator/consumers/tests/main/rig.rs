@@ -15,7 +15,7 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Checkpoint, ConsumersControl};
+use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::{Time, UnixMicros};
 
 pub(crate) type CallResult = Result<Response, Refusal>;
@@ -57,8 +57,8 @@ pub(crate) struct Rig {
     table: Table,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
-    uncommitted: Option<Checkpoint>,
-    pub(crate) checkpoints: Vec<Checkpoint>,
+    uncommitted: Option<EpochCheckpoint>,
+    pub(crate) checkpoints: Vec<EpochCheckpoint>,
     reads: VecDeque<Read>,
     last_call: u64,
     pub(crate) answers: BTreeMap<CallId, CallResult>,

@@ -9,7 +9,7 @@ use raftlog_application::replicated_state::Parent;
 use raftlog_history::{Purpose, Reader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::outstanding::Outstanding;
 use crate::config::ExecutionConfig;
@@ -150,7 +150,7 @@ impl Attachment {
 
     pub(super) fn read_back(
         &mut self,
-        operations: &[Operation],
+        operations: &[LogOperation],
         base: OperationIndex,
         config: &ExecutionConfig,
         outstanding: &mut Outstanding,

@@ -15,7 +15,7 @@
 use raftlog_history::{Purpose, Reader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::{Leading, Operation, OperationPosition};
+use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 
 use super::outstanding::Outstanding;
 use crate::config::{ExecuteOn, ExecutionConfig};
@@ -123,7 +123,7 @@ impl Leadership {
     /// The node reports whether it leads, and the mark.
     pub(super) fn reported(
         &mut self,
-        leading: Leading,
+        leading: LeadershipUpdate,
         config: &ExecutionConfig,
         outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
@@ -229,10 +229,10 @@ impl Leadership {
         }
     }
 
-    pub(super) fn read_back(&mut self, operations: &[Operation]) {
+    pub(super) fn read_back(&mut self, operations: &[LogOperation]) {
         self.reading = false;
         // A snapshot may have been restored since the read began.
-        let found = operations.first().map(Operation::position);
+        let found = operations.first().map(LogOperation::position);
         if let Some(position) = found.filter(|position| position.index > self.mark.index) {
             self.mark = position;
         }

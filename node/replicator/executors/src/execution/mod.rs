@@ -18,7 +18,7 @@ use raftlog_application::replicated_state::Parent;
 use raftlog_history::{Log, Purpose, Reader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
-use raftlog_replicate_log::{Leading, Operation, OperationPosition};
+use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use super::config::ExecutionConfig;
@@ -255,7 +255,7 @@ impl Execution {
     /// Takes the next run from disk. If execution `is_paused`, the run is read again later.
     pub fn run_read_back(
         &mut self,
-        run: Vec<Operation>,
+        run: Vec<LogOperation>,
         commit: OperationIndex,
         is_paused: bool,
         effects: &mut dyn Effects,
@@ -265,10 +265,10 @@ impl Execution {
         }
     }
 
-    fn hand_out(&mut self, mut operations: Vec<Operation>, effects: &mut dyn Effects) {
+    fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn Effects) {
         let stops_at_end = self.copying == Copying::Draining || self.is_full();
         let submission_end = if stops_at_end {
-            operations.iter().position(Operation::ends_submission)
+            operations.iter().position(LogOperation::ends_submission)
         } else {
             None
         };
@@ -342,7 +342,7 @@ impl Execution {
     /// Takes the result of a read for [`Purpose::Adoption`]. The log begins after `base` now.
     pub fn adoption_read_back(
         &mut self,
-        operations: &[Operation],
+        operations: &[LogOperation],
         base: OperationIndex,
         effects: &mut dyn Effects,
     ) {
@@ -354,7 +354,7 @@ impl Execution {
     /// executes, the report has no mark, and this call records its index as `executed_by_parent`.
     pub fn check_leading(
         &mut self,
-        leading: Leading,
+        leading: LeadershipUpdate,
         has_started: bool,
         commit: OperationIndex,
     ) -> anyhow::Result<()> {
@@ -376,7 +376,7 @@ impl Execution {
     }
 
     /// Follows a checked report of the node, if only the leader's replicator executes.
-    pub fn leading(&mut self, leading: Leading, effects: &mut dyn Effects) {
+    pub fn leading(&mut self, leading: LeadershipUpdate, effects: &mut dyn Effects) {
         if leading.leads.is_some() {
             self.leadership.announce(self.covered);
         }
@@ -405,12 +405,12 @@ impl Execution {
     }
 
     /// Takes the result of a read for [`Purpose::Mark`].
-    pub fn mark_read_back(&mut self, operations: &[Operation]) {
+    pub fn mark_read_back(&mut self, operations: &[LogOperation]) {
         self.leadership.read_back(operations);
     }
 
     /// Takes the result of a read for [`Purpose::SubmissionEnd`].
-    pub fn submission_end_read_back(&mut self, operations: &[Operation]) {
+    pub fn submission_end_read_back(&mut self, operations: &[LogOperation]) {
         self.submission_end.read_back(operations);
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 /// The operations that the executor was given and has not executed. In every state,
 /// `executed ≤ given ≤ commit`.
@@ -95,14 +95,14 @@ impl Outstanding {
         std::mem::replace(&mut self.next_run, NextRun::NotRequested) != NextRun::Outdated
     }
 
-    pub(super) fn hand_out(&mut self, run: &[Operation]) {
+    pub(super) fn hand_out(&mut self, run: &[LogOperation]) {
         let found = run.first().map(|first| first.index);
         assert_eq!(
             found,
             Some(self.given().index + 1),
             "the log returns the requested operations"
         );
-        self.given_ends_submission = run.last().map(Operation::ends_submission);
+        self.given_ends_submission = run.last().map(LogOperation::ends_submission);
         for operation in run {
             self.handed_out
                 .push_back((operation.position(), operation.weight()));

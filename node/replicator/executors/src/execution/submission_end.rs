@@ -4,7 +4,7 @@
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::{Purpose, Reader};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 /// The log can only be read forwards, so the search goes back by this many operations at a time.
 const STEP: u64 = 32;
@@ -92,7 +92,7 @@ impl SubmissionEnd {
         self.search = None;
     }
 
-    pub(super) fn read_back(&mut self, operations: &[Operation]) {
+    pub(super) fn read_back(&mut self, operations: &[LogOperation]) {
         self.reading = false;
         self.has_waited = true;
         if let Some(search) = &mut self.search {
@@ -119,9 +119,9 @@ impl Search {
         self.next = self.first;
     }
 
-    fn take(&mut self, operations: &[Operation]) {
+    fn take(&mut self, operations: &[LogOperation]) {
         let end = operations.iter().rfind(|operation| operation.ends_submission());
-        self.found = end.map(Operation::position).or(self.found);
+        self.found = end.map(LogOperation::position).or(self.found);
         self.next += operations.len() as u64;
     }
 }

@@ -13,7 +13,7 @@ use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use raftlog_application::parked::ParkedSet;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
 
 use super::format::{self, FRAME_BYTES_MAX, Failures, Manifest};
@@ -101,7 +101,7 @@ impl Files {
     /// Reads the manifest, and passes every copy to `visit`.
     pub(super) fn open(
         disk: &mut dyn Disk,
-        mut visit: impl FnMut(&Operation, Failures),
+        mut visit: impl FnMut(&LogOperation, Failures),
     ) -> Result<(Self, Option<(Manifest, ParkedSet)>), OpenError> {
         let directory = disk.directory();
         let corrupt = |file: FileName, offset, problem: anyhow::Error| OpenError::Corrupt {

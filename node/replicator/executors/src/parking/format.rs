@@ -13,7 +13,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use raftlog_application::parked::ParkedSet;
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{RECORD_BYTES_MAX, Record as _};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -144,7 +144,7 @@ fn whole_set(mut from: Bytes) -> anyhow::Result<ParkedSet> {
 }
 
 /// A frame with the failures so far, and the operation as in the log.
-pub(super) fn encode_copy(operation: Operation, failures: &Failures) -> Bytes {
+pub(super) fn encode_copy(operation: LogOperation, failures: &Failures) -> Bytes {
     let mut out = Vec::new();
     put_frame(&mut out, |out| {
         failures.encode(out);
@@ -153,7 +153,7 @@ pub(super) fn encode_copy(operation: Operation, failures: &Failures) -> Bytes {
     out.into()
 }
 
-pub(super) fn decode_copy(frame: &Bytes) -> anyhow::Result<(Operation, Failures)> {
+pub(super) fn decode_copy(frame: &Bytes) -> anyhow::Result<(LogOperation, Failures)> {
     let mut from = body(frame);
     let failures = Failures::decode(&mut from, Term(0)).context("a parked operation is cut short")?;
     let OperationRecord(operation) = OperationRecord::decode(from).map_err(anyhow::Error::msg)?;
@@ -283,7 +283,7 @@ mod tests {
             in_second_file: true,
             file_bytes: 99,
         };
-        let operation = Operation {
+        let operation = LogOperation {
             index: OperationIndex(7),
             term: Term(2),
             running_hash: 5,

@@ -37,7 +37,8 @@ use raftlog_history::{DurableState, Reader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{
-    CommittedParking, Leading, Operation, OperationPosition, ParkingReport, StreamId,
+    CommittedParkedSet, LeadershipUpdate, LogOperation, OperationPosition, ParkedSetReport,
+    ReplicatorStreamId,
 };
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 
@@ -97,7 +98,7 @@ struct Epoch {
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
     undecided: Vec<(Wait, Vec<(OperationIndex, OperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
-    reports_to: Option<(StreamId, u64)>,
+    reports_to: Option<(ReplicatorStreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
     /// The value that the executor was last told.
     may_park: bool,
@@ -106,12 +107,12 @@ struct Epoch {
 /// The latest messages on the open stream.
 #[derive(Debug)]
 struct FromNode {
-    stream: StreamId,
+    stream: ReplicatorStreamId,
     /// `None` from a node of an earlier version.
-    parking: Option<CommittedParking>,
-    leading: Leading,
+    parking: Option<CommittedParkedSet>,
+    leading: LeadershipUpdate,
     /// The value of `leading` that execution was last told.
-    passed_on: Leading,
+    passed_on: LeadershipUpdate,
 }
 
 /// The state when the current save began.
@@ -256,20 +257,20 @@ impl Parking {
         reported.map_or(0, |_| self.version)
     }
 
-    fn of_stream(&mut self, stream: StreamId) -> &mut FromNode {
+    fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut FromNode {
         self.node.get_or_insert(FromNode {
             stream,
             parking: None,
-            leading: Leading::default(),
-            passed_on: Leading::default(),
+            leading: LeadershipUpdate::default(),
+            passed_on: LeadershipUpdate::default(),
         })
     }
 
     /// Takes the committed set for the next mark. The error is the node's violation of the protocol.
     pub fn committed(
         &mut self,
-        stream: StreamId,
-        parking: CommittedParking,
+        stream: ReplicatorStreamId,
+        parking: CommittedParkedSet,
         commit: OperationIndex,
     ) -> anyhow::Result<()> {
         let last = parking.set.as_ref().map_or(OperationIndex(0), |set| set.last());
@@ -281,7 +282,7 @@ impl Parking {
     }
 
     /// The node reports whether it leads, and a mark at or below the commit index.
-    pub fn announced(&mut self, stream: StreamId, leading: Leading) {
+    pub fn announced(&mut self, stream: ReplicatorStreamId, leading: LeadershipUpdate) {
         let node = self.of_stream(stream);
         node.leading = leading;
         let set = node.parking.as_ref().and_then(|parking| parking.set.clone());
@@ -304,7 +305,7 @@ impl Parking {
 
     /// Returns the node's leadership and mark, as far as execution may act on them, if that has changed. A new mark and the beginning of an
     /// epoch are held back until the set is saved.
-    pub fn take_leading(&mut self) -> Option<Leading> {
+    pub fn take_leading(&mut self) -> Option<LeadershipUpdate> {
         if self.is_settled_saved() {
             self.cleared = self.through;
         }
@@ -312,7 +313,7 @@ impl Parking {
         let FromNode {
             leading, passed_on, ..
         } = self.node.as_mut()?;
-        let leading = Leading {
+        let leading = LeadershipUpdate {
             leads: leading
                 .leads
                 .filter(|_| may_begin || passed_on.leads == leading.leads),
@@ -434,7 +435,7 @@ impl Parking {
         {
             self.version += 1;
             *reported = Some(Arc::clone(&set));
-            let report = ParkingReport {
+            let report = ParkedSetReport {
                 set,
                 epoch: *epoch,
                 version: self.version,
@@ -542,7 +543,7 @@ impl Parking {
     }
 
     /// Takes operations that were read from the log to be copied.
-    pub fn read_back(&mut self, operations: Vec<Operation>) {
+    pub fn read_back(&mut self, operations: Vec<LogOperation>) {
         self.store.read_back(operations);
     }
 

@@ -10,7 +10,7 @@ use raftlog_application::parked::{ParkedSet, STATE_WITH_PARKED};
 use raftlog_history::{Purpose, Reader};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 use raftlog_time::UnixMicros;
 
@@ -38,7 +38,7 @@ pub(super) struct Details {
 }
 
 impl Details {
-    pub(super) fn of(operation: &Operation, failures: Failures) -> Self {
+    pub(super) fn of(operation: &LogOperation, failures: Failures) -> Self {
         Self {
             subject: operation.subject().to_owned(),
             weight: operation.weight(),
@@ -95,7 +95,7 @@ pub(super) struct Store {
     unwritten: Frames,
     incoming: Option<Incoming>,
     /// The operations that the executor waits for: those that are still to be read, and the others.
-    load: Option<(VecDeque<OperationIndex>, Vec<Operation>)>,
+    load: Option<(VecDeque<OperationIndex>, Vec<LogOperation>)>,
     /// The pending read is for `load`.
     is_loading: bool,
     /// The operations whose copies the last save has needed, until it is decided whether the file is rewritten.
@@ -285,7 +285,7 @@ impl Store {
     }
 
     /// Takes operations of the log, from the first missing operation on. Returns the size of the new copies.
-    pub(super) fn read_back(&mut self, operations: Vec<Operation>) -> usize {
+    pub(super) fn read_back(&mut self, operations: Vec<LogOperation>) -> usize {
         let Some(Job::Save {
             missing, reads_log, ..
         }) = &mut self.job

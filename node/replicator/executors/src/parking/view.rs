@@ -3,7 +3,7 @@
 use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_proto::v1::ExecutionOutcome;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Cause;
+use raftlog_replicate_log::NotExecutedReason;
 use raftlog_time::UnixMicros;
 
 use super::Parking;
@@ -139,7 +139,10 @@ impl Parking {
         self.config.is_on_leader()
             && !self.node_leads()
             && index <= self.through
-            && matches!(self.cause(index), Some(Cause::Parked | Cause::Unknown))
+            && matches!(
+                self.cause(index),
+                Some(NotExecutedReason::Parked | NotExecutedReason::Unknown)
+            )
     }
 
     /// Whether the node has yet to send the committed set that covers an operation. While a replicator is refilled, a snapshot moves its
@@ -150,7 +153,7 @@ impl Parking {
     }
 
     /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
-    pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
+    pub fn cause(&self, index: OperationIndex) -> Option<NotExecutedReason> {
         let is_known = match &self.epoch {
             Some(epoch) => index > epoch.set.unknown_through() && !self.is_undecided(index),
             None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
@@ -158,7 +161,7 @@ impl Parking {
         match self.latest().state(index) {
             Some(state) => Some(state.into()),
             None if !self.config.executor.can_give_up() => None,
-            None => (!is_known).then_some(Cause::Unknown),
+            None => (!is_known).then_some(NotExecutedReason::Unknown),
         }
     }
 
@@ -181,7 +184,7 @@ impl Parking {
         };
         let outcome = |&index: &OperationIndex| match self.cause(index) {
             None => (index <= executed).then_some((index, ExecutionOutcome::Executed)),
-            Some(Cause::Unknown) => None,
+            Some(NotExecutedReason::Unknown) => None,
             Some(cause) => Some((index, cause.into())),
         };
         ParkedPage {

@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 
 use raftlog_raft::ids::Term;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug)]
 pub(crate) struct Run {
     /// Never empty.
-    pub(super) operations: Vec<Operation>,
+    pub(super) operations: Vec<LogOperation>,
     /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
     pub(super) leader_term: Option<Term>,
     pub(super) permit: Permit,
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn run(index: u64) -> crate::effect::Run {
-        let operation = Operation {
+        let operation = LogOperation {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 0,

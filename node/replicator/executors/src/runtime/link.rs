@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftlog_history::FetchError;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +21,7 @@ pub trait Source: Send + Sync {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Result<Vec<Operation>, FetchError>>;
+    ) -> Option<Result<Vec<LogOperation>, FetchError>>;
 }
 
 /// The parts of the process that an executor needs.

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_telemetry::lines::{Lines, Problem};
 use raftlog_telemetry::logging::LogFormat;
 use serde_json::{Map, Value};
@@ -91,7 +91,7 @@ impl LogExecutor {
         }
     }
 
-    fn render(&self, operation: &Operation, leader_term: Option<Term>, chunk: &mut String) {
+    fn render(&self, operation: &LogOperation, leader_term: Option<Term>, chunk: &mut String) {
         if operation.is_erased {
             return;
         }
@@ -169,7 +169,7 @@ impl LogExecutor {
     }
 }
 
-fn fields(node: NodeNumber, operation: &Operation, leader_term: Option<Term>) -> Map<String, Value> {
+fn fields(node: NodeNumber, operation: &LogOperation, leader_term: Option<Term>) -> Map<String, Value> {
     let mut fields = Map::from_iter([
         ("node".to_owned(), node.into()),
         ("index".to_owned(), operation.index.0.into()),
@@ -182,7 +182,7 @@ fn fields(node: NodeNumber, operation: &Operation, leader_term: Option<Term>) ->
 /// An operation is executed.
 struct ExecutesLine<'a> {
     node: NodeNumber,
-    operation: &'a Operation,
+    operation: &'a LogOperation,
 }
 
 impl fmt::Display for ExecutesLine<'_> {
@@ -242,9 +242,9 @@ mod tests {
         (executor(LogFormat::Plain, reader), blocker, seen)
     }
 
-    fn run(from: u64, to: u64) -> Vec<Operation> {
+    fn run(from: u64, to: u64) -> Vec<LogOperation> {
         let data = Bytes::from_static(b"op");
-        let operations = (from..=to).map(|index| Operation {
+        let operations = (from..=to).map(|index| LogOperation {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 0,
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn the_line_has_the_documented_format() {
-        let operation = &Operation {
+        let operation = &LogOperation {
             index: OperationIndex(1),
             term: Term(1),
             running_hash: 0,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use raftlog_history::FetchError;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, QueryRefused, WhyRefused};
+use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, QueryRejectionKind};
 use tokio::sync::mpsc;
 
 use super::link::Source;
@@ -42,7 +42,7 @@ fn requested_index(
     kind: ExecutorKind,
     text: &[u8],
     executed: OperationIndex,
-) -> Result<OperationIndex, QueryRefused> {
+) -> Result<OperationIndex, ExecutorQueryRejection> {
     if text == b"last" {
         return Ok(executed);
     }
@@ -51,11 +51,11 @@ fn requested_index(
         .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
         None | Some(0) => Err(refusal(
-            WhyRefused::Invalid,
+            QueryRejectionKind::Invalid,
             format!("unknown query: the executor {kind} answers 'last' and operation indexes from 1 on"),
         )),
         Some(index) if index > executed.0 => Err(refusal(
-            WhyRefused::OutOfRange,
+            QueryRejectionKind::OutOfRange,
             format!(
                 "operation {index} is not executed yet: the last executed operation has index {executed}"
             ),
@@ -67,15 +67,17 @@ fn requested_index(
 /// The operation at `index` from the log's response.
 fn operation(
     index: OperationIndex,
-    fetched: Result<Vec<Operation>, FetchError>,
-) -> Result<Bytes, QueryRefused> {
+    fetched: Result<Vec<LogOperation>, FetchError>,
+) -> Result<Bytes, ExecutorQueryRejection> {
     let operations = match fetched {
         Ok(operations) => operations,
-        Err(FetchError::Busy(busy)) => return Err(refusal(WhyRefused::Busy, busy.to_string())),
-        Err(FetchError::Damaged(damaged)) => return Err(refusal(WhyRefused::Busy, damaged.to_string())),
+        Err(FetchError::Busy(busy)) => return Err(refusal(QueryRejectionKind::Busy, busy.to_string())),
+        Err(FetchError::Damaged(damaged)) => {
+            return Err(refusal(QueryRejectionKind::Busy, damaged.to_string()));
+        }
         Err(FetchError::Compacted { first }) => {
             return Err(refusal(
-                WhyRefused::OutOfRange,
+                QueryRejectionKind::OutOfRange,
                 format!("operation {index} is no longer held: the first operation held has index {first}"),
             ));
         }
@@ -88,7 +90,7 @@ fn operation(
     match found.data.len() {
         0..=RESULT_BYTES_MAX => Ok(found.data),
         bytes => Err(refusal(
-            WhyRefused::TooLong,
+            QueryRejectionKind::TooLong,
             format!(
                 "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
             ),
@@ -125,15 +127,15 @@ mod tests {
         ] {
             let found = requested_index(ExecutorKind::Log, text, OperationIndex(executed));
             let found = found.map_err(|refused| match refused {
-                QueryRefused {
-                    why: WhyRefused::Invalid,
+                ExecutorQueryRejection {
+                    why: QueryRejectionKind::Invalid,
                     message: why,
                 } => {
                     assert!(why.contains("'last'") && why.contains("indexes"), "{why}");
                     "invalid"
                 }
-                QueryRefused {
-                    why: WhyRefused::OutOfRange,
+                ExecutorQueryRejection {
+                    why: QueryRejectionKind::OutOfRange,
                     ..
                 } => "out of range",
                 other => panic!("{other:?}"),
@@ -145,7 +147,7 @@ mod tests {
     #[test]
     fn responses_of_the_log_become_results() {
         let held = |bytes: usize| {
-            let operation = Operation {
+            let operation = LogOperation {
                 index: OperationIndex(3),
                 term: Term(1),
                 running_hash: 0,
@@ -161,16 +163,16 @@ mod tests {
         );
         assert!(matches!(
             operation(OperationIndex(3), held(RESULT_BYTES_MAX + 1)),
-            Err(QueryRefused { why: WhyRefused::TooLong, message: why }) if why.contains("65537")
+            Err(ExecutorQueryRejection { why: QueryRejectionKind::TooLong, message: why }) if why.contains("65537")
         ));
         assert!(matches!(
             operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
-            Err(QueryRefused { why: WhyRefused::OutOfRange, message: why }) if why.contains("index 5")
+            Err(ExecutorQueryRejection { why: QueryRejectionKind::OutOfRange, message: why }) if why.contains("index 5")
         ));
         assert!(matches!(
             operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
-            Err(QueryRefused {
-                why: WhyRefused::Busy,
+            Err(ExecutorQueryRejection {
+                why: QueryRejectionKind::Busy,
                 ..
             })
         ));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_proto::v1::ReplicateLogResponse;
-use raftlog_replicate_log::{FromReplicator, OperationPosition, QueryRefused, WhyRefused};
+use raftlog_replicate_log::{ExecutorQueryRejection, FromReplicator, OperationPosition, QueryRejectionKind};
 use tokio::sync::mpsc;
 
 /// A query for the executor.
@@ -21,8 +21,8 @@ pub struct Query {
 
 impl Query {
     /// Sends the node a result of at most [`raftlog_proto::RESULT_BYTES_MAX`].
-    pub(super) fn answer(self, result: Result<Bytes, QueryRefused>) {
-        let message = FromReplicator::QueryAnswer {
+    pub(super) fn answer(self, result: Result<Bytes, ExecutorQueryRejection>) {
+        let message = FromReplicator::QueryResponse {
             id: self.id,
             index: self.executed.index,
             term: self.executed.term,
@@ -33,7 +33,7 @@ impl Query {
 }
 
 /// Why there is no result, with a message of one line.
-pub(super) fn refusal(why: WhyRefused, message: impl Into<String>) -> QueryRefused {
+pub(super) fn refusal(why: QueryRejectionKind, message: impl Into<String>) -> ExecutorQueryRejection {
     let message = message.into();
-    QueryRefused { why, message }
+    ExecutorQueryRejection { why, message }
 }

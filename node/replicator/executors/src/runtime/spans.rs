@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_trace::{Kind, Span, operations};
 
 use crate::snapshot_header::ExecutorKind;
 
 /// Starts the span of an execution, if the operation is traced.
-pub(crate) fn execution(operation: &Operation) -> Option<Span> {
+pub(crate) fn execution(operation: &LogOperation) -> Option<Span> {
     let parent = operations::context_of((operation.term.0, operation.index.0))?;
     let mut span = Span::start("execute", Kind::Consumer, Some(&parent))?;
     span.operation(operation.term.0, operation.index.0);
@@ -32,7 +32,7 @@ impl RunSpans {
     }
 
     /// The executor gets these operations.
-    pub(crate) fn begin(&mut self, operations: &[Operation]) {
+    pub(crate) fn begin(&mut self, operations: &[LogOperation]) {
         if self.is_on {
             let spans = operations
                 .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_delivery::DeliveryFailure;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::backlog::Key;
@@ -174,7 +174,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn loaded(&mut self, now: Time, operations: &[Operation]) {
+    pub(super) fn loaded(&mut self, now: Time, operations: &[LogOperation]) {
         let Some(Load { key, first, role }) = self.history.load.take() else {
             return;
         };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::config::{BatchCapacity, Config};
@@ -29,7 +29,7 @@ pub(super) enum Key {
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) key: Key,
-    pub(super) operation: Operation,
+    pub(super) operation: LogOperation,
 }
 
 /// The state of the first operation of a held queue.
@@ -47,7 +47,7 @@ struct Entry {
     key: Key,
     weight: usize,
     /// Absent once the operation is parked: the store has it then.
-    operation: Option<Box<Operation>>,
+    operation: Option<Box<LogOperation>>,
 }
 
 #[derive(Debug, Default)]
@@ -181,7 +181,7 @@ impl Backlog {
     }
 
     /// Adds an operation after all operations of its subject.
-    pub(super) fn push(&mut self, operation: Operation) {
+    pub(super) fn push(&mut self, operation: LogOperation) {
         let key = self.key(operation.subject());
         let index = operation.index;
         let queue = self.queues.entry(key.clone()).or_default();
@@ -204,7 +204,7 @@ impl Backlog {
 
     /// Removes an operation. Returns its data, unless it was parked. If it was the first of a held queue, the next operation may be
     /// attempted, and the queue stays held only if that operation is parked.
-    pub(super) fn remove(&mut self, index: OperationIndex) -> Option<Box<Operation>> {
+    pub(super) fn remove(&mut self, index: OperationIndex) -> Option<Box<LogOperation>> {
         let entry = self
             .entries
             .remove(&index)
@@ -340,7 +340,7 @@ impl Backlog {
     pub(super) fn claim_reserved(
         &mut self,
         key: &Key,
-        loaded: &[Operation],
+        loaded: &[LogOperation],
         mut capacity: BatchCapacity,
     ) -> Vec<Claim> {
         let data = |index: &OperationIndex| {
@@ -449,7 +449,7 @@ impl Backlog {
     }
 
     /// The data of an operation that is not parked.
-    pub(super) fn operation(&self, index: OperationIndex) -> Option<&Operation> {
+    pub(super) fn operation(&self, index: OperationIndex) -> Option<&LogOperation> {
         self.entries.get(&index)?.operation.as_deref()
     }
 

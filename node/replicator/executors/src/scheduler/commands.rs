@@ -2,7 +2,7 @@
 
 use raftlog_delivery::DeliveryFailure;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::backlog::{Hold, Key};
@@ -15,7 +15,7 @@ use super::{
 /// A dead letter that is not on disk yet.
 #[derive(Debug)]
 pub(super) struct Letter {
-    operation: Operation,
+    operation: LogOperation,
     failure: Failure,
     /// The command that is answered once the letter is written.
     command: Option<CommandId>,

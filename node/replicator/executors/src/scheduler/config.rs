@@ -1,7 +1,7 @@
 //! Settings of the scheduler.
 
 use raftlog_planted::Planted;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::parking::PARKED_MAX;
 use super::policy::{OnFailure, Policy};
@@ -60,7 +60,7 @@ impl Config {
 #[derive(Debug, Clone, Copy)]
 pub struct BatchLimit {
     /// An upper bound for the size of an operation in a batch.
-    pub bytes: fn(&Operation) -> usize,
+    pub bytes: fn(&LogOperation) -> usize,
     /// Limit for their sum, in a batch of several operations.
     pub bytes_max: usize,
 }
@@ -89,7 +89,7 @@ impl BatchCapacity {
     }
 
     /// Counts the operation, if it fits. The first always does.
-    pub(super) fn take(&mut self, operation: &Operation) -> bool {
+    pub(super) fn take(&mut self, operation: &LogOperation) -> bool {
         let bytes = self.bytes.saturating_add((self.limit.bytes)(operation));
         let fits = self.operations == 0 || !self.is_full() && bytes <= self.limit.bytes_max;
         if fits {

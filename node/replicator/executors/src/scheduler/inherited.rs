@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::parking::Takeover;
 
@@ -32,7 +32,7 @@ impl Inherited {
     }
 
     /// Whether the operation must not be added to the backlog.
-    pub(super) fn covers(&self, operation: &Operation) -> bool {
+    pub(super) fn covers(&self, operation: &LogOperation) -> bool {
         if self.indexes.is_empty() {
             return false;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::backlog::Backlog;
@@ -63,11 +63,11 @@ impl Lookahead {
         &mut self,
         now: Time,
         end: OperationIndex,
-        operations: Vec<Operation>,
+        operations: Vec<LogOperation>,
         backlog: &Backlog,
         inherited: &Inherited,
         planted: Planted,
-    ) -> Option<Operation> {
+    ) -> Option<LogOperation> {
         self.is_reading = false;
         let Some(first) = operations.first() else {
             self.not_before = now + PAUSE;

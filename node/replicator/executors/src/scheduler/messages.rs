@@ -2,7 +2,7 @@
 
 use raftlog_delivery::{AttemptOutcomes, DeliveryFailure};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::parking::{Command, CommandId};
 
@@ -14,7 +14,7 @@ pub struct AttemptId(pub(super) u64);
 #[derive(Debug)]
 pub enum Event {
     /// The next committed operations, in log order.
-    Committed(Vec<Operation>),
+    Committed(Vec<LogOperation>),
     /// The end of an [`Effect::Attempt`].
     Answered {
         /// The attempt.
@@ -25,9 +25,9 @@ pub enum Event {
         random: f64,
     },
     /// The answer to [`Effect::Load`], in ascending order: the first of the operations, as far as they could be read.
-    Loaded(Vec<Operation>),
+    Loaded(Vec<LogOperation>),
     /// The answer to [`Effect::LookAhead`]: consecutive committed operations, or none if there are none or they could not be read.
-    LookedAhead(Vec<Operation>),
+    LookedAhead(Vec<LogOperation>),
     /// The answer to [`Effect::Record`].
     Recorded {
         /// The operation.
@@ -53,7 +53,7 @@ pub enum Effect {
         /// Returned with the answer.
         id: AttemptId,
         /// In log order, and never empty.
-        operations: Vec<Operation>,
+        operations: Vec<LogOperation>,
         /// 1 for the first attempt at these operations.
         number: u64,
     },
@@ -64,7 +64,7 @@ pub enum Effect {
     /// Write a dead letter. [`Event::Recorded`] follows; until then no attempt begins.
     Record {
         /// The operation that is skipped.
-        operation: Operation,
+        operation: LogOperation,
         /// Its last failure.
         failure: Failure,
     },

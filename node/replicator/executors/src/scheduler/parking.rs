@@ -3,7 +3,7 @@
 use bytes::Bytes;
 pub use raftlog_application::parked::PARKED_MAX;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use thiserror::Error;
 
 /// Why a parked operation is not being attempted.
@@ -59,7 +59,7 @@ pub enum Change {
     /// The operation is parked.
     Parked {
         /// The whole operation.
-        operation: Operation,
+        operation: LogOperation,
         /// Its first status.
         status: ParkedStatus,
     },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_delivery::{AttemptOutcomes, DeliveryFailure, DeliverySuccess};
 use raftlog_raft::ids::Term;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::*;
 
@@ -14,7 +14,7 @@ use super::*;
 struct Rig {
     scheduler: Scheduler,
     now: Time,
-    log: Vec<Operation>,
+    log: Vec<LogOperation>,
     running: VecDeque<(AttemptId, Vec<u64>)>,
     executed: u64,
     parked: Vec<u64>,
@@ -49,7 +49,7 @@ fn works() -> impl Fn(&[u64]) -> AttemptOutcomes {
 impl Rig {
     /// Each letter is an operation with that subject; `-` has none. A capital letter is a stub.
     fn new(config: Config, subjects: &str) -> Self {
-        let operation = |(index, subject): (u64, char)| Operation {
+        let operation = |(index, subject): (u64, char)| LogOperation {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 0,

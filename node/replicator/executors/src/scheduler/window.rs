@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::config::Config;
 
@@ -18,16 +18,16 @@ pub(super) struct Window {
     /// The last operation that was admitted.
     end: OperationIndex,
     /// Operations that follow `end`, and do not fit. The replicator's core limits them.
-    outside: VecDeque<Operation>,
+    outside: VecDeque<LogOperation>,
 }
 
 impl Window {
-    pub(super) fn extend(&mut self, operations: Vec<Operation>) {
+    pub(super) fn extend(&mut self, operations: Vec<LogOperation>) {
         self.outside.extend(operations);
     }
 
     /// The next operation, if it fits.
-    pub(super) fn admit(&mut self, config: &Config) -> Option<Operation> {
+    pub(super) fn admit(&mut self, config: &Config) -> Option<LogOperation> {
         let weight = self.outside.front()?.weight();
         let fits = self.admitted.len() < config.window && self.bytes + weight <= config.window_bytes;
         plant!(config.planted, WindowIgnored, let fits = true);

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;
 
 pub use error::ReadError;
@@ -20,10 +20,10 @@ pub trait CommittedLog: Debug + Send + Sync {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<Operation>, ReadError>;
+    ) -> Result<Vec<LogOperation>, ReadError>;
 
     /// One operation, if it is committed. Any number of callers may ask at once.
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError>;
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError>;
 
     /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
     fn commit(&self) -> watch::Receiver<OperationIndex>;

@@ -1,7 +1,7 @@
 //! The rules by which an operation continues a log, for the feed and for recovery.
 
 use anyhow::anyhow;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 /// A position in the log, with everything that the next operation is checked against.
@@ -14,7 +14,7 @@ pub struct TimedPosition {
 }
 
 impl TimedPosition {
-    pub(crate) fn of(operation: &Operation) -> Self {
+    pub(crate) fn of(operation: &LogOperation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
         Self {
             position: operation.position(),
@@ -23,7 +23,7 @@ impl TimedPosition {
     }
 
     /// Checks the attributes of the next operation. The error is a phrase.
-    pub fn check_attributes_hash_and_time(&self, next: &Operation) -> anyhow::Result<()> {
+    pub fn check_attributes_hash_and_time(&self, next: &LogOperation) -> anyhow::Result<()> {
         let index = next.index;
         let previous = self.position.attributes_hash;
         match &next.attributes {

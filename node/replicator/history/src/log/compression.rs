@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::MemberId;
-use raftlog_replicate_log::erasure::Mask;
-use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
+use raftlog_replicate_log::erasure::ErasureMask;
+use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::Op;
 
 use super::chunks::{Problem, StoredChunk, file_of};
@@ -19,21 +19,21 @@ pub struct Compression(pub(super) Work);
 #[derive(Debug)]
 pub(super) enum Work {
     /// Add as many of these operations as fit.
-    Add(Box<ChunkBuilder>, Vec<Operation>),
+    Add(Box<ChunkBuilder>, Vec<LogOperation>),
     /// Complete the chunk for this owner.
     Finish(Box<ChunkBuilder>, MemberId),
     /// Apply erasures to the bytes of a stored chunk.
     Rewrite {
         chunk: ChunkRange,
         bytes: Bytes,
-        mask: Arc<Mask>,
+        mask: Arc<ErasureMask>,
     },
     /// See [`inspect`].
     Inspect {
         chunk: ChunkRange,
         owner: MemberId,
         bytes: Bytes,
-        mask: Arc<Mask>,
+        mask: Arc<ErasureMask>,
     },
 }
 
@@ -82,7 +82,7 @@ impl Compression {
     }
 }
 
-fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, ChunkCorruption> {
+fn add(mut builder: Box<ChunkBuilder>, operations: Vec<LogOperation>) -> Result<Built, ChunkCorruption> {
     for operation in operations {
         if builder.is_full() {
             break;

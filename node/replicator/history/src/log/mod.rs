@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::{DiskError, Fatal, OpId, Outcome, Ticket, Wal, WalEvent};
 use raftlog_time::UnixMicros;
 
@@ -361,7 +361,7 @@ impl Log {
     }
 
     /// Adds the operation after the last. The caller has checked that it continues the log.
-    pub fn append(&mut self, operation: Operation) {
+    pub fn append(&mut self, operation: LogOperation) {
         if operation.attributes.is_none() && operation.index >= self.attributes_from {
             // The entry that raised the feature level was truncated, if there was one.
             self.attributes_from = OperationIndex(0);
@@ -666,9 +666,9 @@ impl Log {
 
     /// Takes the operation that a compaction has read, and makes it the new base. There is none if a snapshot was restored meanwhile. It
     /// is ignored if it is above `executed`, which happens if the executor has lost state meanwhile.
-    pub fn base_read_back(&mut self, operations: &[Operation], executed: OperationIndex) {
+    pub fn base_read_back(&mut self, operations: &[LogOperation], executed: OperationIndex) {
         self.compaction.read_back();
-        let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
+        let is_needless = |first: &&LogOperation| first.index > self.base.index && first.index <= executed;
         if let Some(operation) = operations.first().filter(is_needless) {
             self.move_base(operation.position());
             self.base_continues = !operation.ends_submission();

@@ -1,7 +1,7 @@
 //! Read access to the log, for the parts of the core that must not change it.
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::Log;
 use super::request::{Purpose, Read};
@@ -49,7 +49,13 @@ impl Reader<'_> {
     ) -> Option<OperationPosition> {
         let known = [OperationPosition::default(), self.0.base, executed];
         let known = known.into_iter().find(|position| position.index == index);
-        let in_memory = || self.0.tail.range(index, index)?.next().map(Operation::position);
+        let in_memory = || {
+            self.0
+                .tail
+                .range(index, index)?
+                .next()
+                .map(LogOperation::position)
+        };
         known.or_else(|| self.0.tail.position(index)).or_else(in_memory)
     }
 
@@ -60,7 +66,7 @@ impl Reader<'_> {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Vec<Operation>> {
+    ) -> Option<Vec<LogOperation>> {
         let operations = self.0.tail.range(first, last)?;
         let mut total = 0;
         let fitting = operations.clone().take_while(|operation| {
@@ -79,7 +85,7 @@ impl Reader<'_> {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Option<Vec<Operation>> {
+    ) -> Option<Vec<LogOperation>> {
         let last = last.min(self.0.tail.recent_from() - 1);
         self.0.read(Read {
             purpose: Some(purpose),
@@ -90,7 +96,7 @@ impl Reader<'_> {
     }
 
     /// Reads one operation, or none if it is compacted. `None` if the answer comes later, from disk.
-    pub fn read_one(&mut self, purpose: Purpose, index: OperationIndex) -> Option<Vec<Operation>> {
+    pub fn read_one(&mut self, purpose: Purpose, index: OperationIndex) -> Option<Vec<LogOperation>> {
         self.0.read(Read {
             purpose: Some(purpose),
             first: index,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::Log;
 use super::chunks::Finished;
@@ -22,7 +22,7 @@ pub(super) struct Reading {
 
 impl Log {
     /// Returns the operations, or `None` if they come later. There are none if the first was dropped.
-    pub(super) fn read(&mut self, read: Read) -> Option<Vec<Operation>> {
+    pub(super) fn read(&mut self, read: Read) -> Option<Vec<LogOperation>> {
         if read.first <= read.last
             && let Some(chunk) = self.chunks.row().find(read.first)
         {
@@ -39,7 +39,7 @@ impl Log {
     }
 
     /// Every operation passes here before it leaves the log.
-    pub(super) fn masked(&self, mut operations: Vec<Operation>) -> Vec<Operation> {
+    pub(super) fn masked(&self, mut operations: Vec<LogOperation>) -> Vec<LogOperation> {
         self.erasures.pending.mask().apply(&mut operations);
         if let Some(audit) = &self.erasures.audit {
             audit.mask().apply(&mut operations);
@@ -86,7 +86,7 @@ impl Log {
     }
 }
 
-fn operations(records: Vec<OperationRecord>) -> Vec<Operation> {
+fn operations(records: Vec<OperationRecord>) -> Vec<LogOperation> {
     records
         .into_iter()
         .map(|OperationRecord(operation)| operation)

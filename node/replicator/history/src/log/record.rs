@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{InvalidRecord, Operation};
+use raftlog_replicate_log::{LogOperation, OperationDecodeError};
 use raftlog_storage::Record;
 
 /// An operation in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperationRecord(pub Operation);
+pub struct OperationRecord(pub LogOperation);
 
 impl Record for OperationRecord {
     type Index = OperationIndex;
-    type Error = InvalidRecord;
+    type Error = OperationDecodeError;
 
     fn index(&self) -> OperationIndex {
         self.0.index
@@ -25,8 +25,8 @@ impl Record for OperationRecord {
         self.0.weight()
     }
 
-    fn decode(from: Bytes) -> Result<Self, InvalidRecord> {
-        Operation::decode(from).map(Self)
+    fn decode(from: Bytes) -> Result<Self, OperationDecodeError> {
+        LogOperation::decode(from).map(Self)
     }
 }
 
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn an_operation_survives_a_round_trip() {
-        let record = OperationRecord(Operation {
+        let record = OperationRecord(LogOperation {
             index: OperationIndex(7),
             term: Term(3),
             running_hash: 99,
@@ -62,7 +62,7 @@ mod tests {
             continues: true,
             hash: 6,
         };
-        let record = OperationRecord(Operation {
+        let record = OperationRecord(LogOperation {
             attributes: Some(attributes),
             ..record.0
         });

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use anyhow::bail;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
 
@@ -29,7 +29,7 @@ struct Recovering {
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
     positions: VecDeque<TimedPosition>,
     /// The first record, until the position before it is known.
-    unverified_first: Option<Operation>,
+    unverified_first: Option<LogOperation>,
     erasures: Pending,
     state: DurableState,
 }
@@ -124,7 +124,7 @@ impl Recovering {
         Ok(())
     }
 
-    fn record(&mut self, operation: &Operation) -> anyhow::Result<()> {
+    fn record(&mut self, operation: &LogOperation) -> anyhow::Result<()> {
         let previous = match self.positions.back() {
             Some(last) => Some(*last),
             None => self.position_before(operation.index),
@@ -293,7 +293,7 @@ impl Recovering {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &Operation, timed: TimedPosition) -> anyhow::Result<()> {
+fn follows(operation: &LogOperation, timed: TimedPosition) -> anyhow::Result<()> {
     let previous = timed.position;
     if previous.index.checked_add(1) != Some(operation.index) {
         bail!(
@@ -320,13 +320,13 @@ mod tests {
     use super::*;
 
     /// Operations 1 to 9.
-    fn log() -> Vec<Operation> {
-        let mut log: Vec<Operation> = Vec::new();
+    fn log() -> Vec<LogOperation> {
+        let mut log: Vec<LogOperation> = Vec::new();
         for index in 1..=9 {
             let previous = log
                 .last()
-                .map_or(OperationPosition::default(), Operation::position);
-            let mut operation = Operation {
+                .map_or(OperationPosition::default(), LogOperation::position);
+            let mut operation = LogOperation {
                 index: OperationIndex(index),
                 term: Term(1),
                 running_hash: 0,
@@ -361,7 +361,7 @@ mod tests {
 
     fn other(index: usize) -> Visit<OperationRecord> {
         let operation = &log()[index - 1];
-        Visit::Record(OperationRecord(Operation {
+        Visit::Record(OperationRecord(LogOperation {
             running_hash: 7,
             ..operation.clone()
         }))
@@ -485,7 +485,12 @@ mod tests {
     }
 
     /// The operation with attributes that follows `previous`.
-    fn follows_at(previous: OperationPosition, time: u64, continues: bool, data: &'static str) -> Operation {
+    fn follows_at(
+        previous: OperationPosition,
+        time: u64,
+        continues: bool,
+        data: &'static str,
+    ) -> LogOperation {
         let mut attributes = Attributes {
             envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(time),
@@ -494,7 +499,7 @@ mod tests {
             hash: 0,
         };
         attributes.hash = attributes.expected_hash(previous.attributes_hash);
-        let mut operation = Operation {
+        let mut operation = LogOperation {
             index: previous.index + 1,
             term: Term(1),
             running_hash: 0,

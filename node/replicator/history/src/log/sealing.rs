@@ -10,7 +10,7 @@
 use raftlog_chunk::{ChunkBuilder, ChunkCorruption};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{KeptHistory, Operation};
+use raftlog_replicate_log::{LogOperation, RetainedHistory};
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
 
 use super::Log;
@@ -46,7 +46,7 @@ pub(super) enum Sealing {
 }
 
 impl Sealing {
-    fn read_back(&mut self, operations: Vec<Operation>) {
+    fn read_back(&mut self, operations: Vec<LogOperation>) {
         let Self::Reading(builder) = std::mem::take(self) else {
             unreachable!("sealing waits for its read");
         };
@@ -95,7 +95,7 @@ impl Log {
     }
 
     /// The report for the node, once the promise is on disk.
-    pub fn kept_history(&self) -> Option<KeptHistory> {
+    pub fn kept_history(&self) -> Option<RetainedHistory> {
         let durable = self.writing.durable();
         if !durable.is_promised() || !self.has_promised() {
             return None;
@@ -109,7 +109,7 @@ impl Log {
             sealed_through
         };
         plant!(self.config.planted, KeptBeforeFsync, let kept_through = self.commit.index);
-        Some(KeptHistory {
+        Some(RetainedHistory {
             kept_through,
             sealed_through,
             chunk_bytes: self.chunk_bytes(),
@@ -196,7 +196,7 @@ impl Log {
     }
 
     /// Takes the next operations to seal, which were no longer in memory.
-    pub(super) fn seal_backlog(&mut self, operations: Vec<Operation>) {
+    pub(super) fn seal_backlog(&mut self, operations: Vec<LogOperation>) {
         self.sealing_debt = self
             .sealing_debt
             .saturating_sub(weight_of(&operations) / BACKLOG_PER_NEW_BYTE);
@@ -263,6 +263,6 @@ impl Log {
     }
 }
 
-fn weight_of(operations: &[Operation]) -> usize {
-    operations.iter().map(Operation::weight).sum()
+fn weight_of(operations: &[LogOperation]) -> usize {
+    operations.iter().map(LogOperation::weight).sum()
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 
 use super::chain::TimedPosition;
 
@@ -14,7 +14,7 @@ pub(super) struct LogTail {
     /// begins after. The last is that of the last operation.
     positions: VecDeque<TimedPosition>,
     /// Consecutive operations up to the last of the log.
-    recent: VecDeque<Operation>,
+    recent: VecDeque<LogOperation>,
     recent_bytes: usize,
 }
 
@@ -71,7 +71,7 @@ impl LogTail {
         self.recent_bytes
     }
 
-    pub(super) fn push(&mut self, operation: Operation) {
+    pub(super) fn push(&mut self, operation: LogOperation) {
         assert_eq!(operation.index, self.last().index + 1, "the log is dense");
         self.positions.push_back(TimedPosition::of(&operation));
         self.recent_bytes += operation.weight();
@@ -80,7 +80,7 @@ impl LogTail {
 
     /// Truncates the log from `from` on, which must be above the commit index. Returns the dropped operations
     /// that were in memory.
-    pub(super) fn truncate(&mut self, from: OperationIndex) -> Vec<Operation> {
+    pub(super) fn truncate(&mut self, from: OperationIndex) -> Vec<LogOperation> {
         while self.last().index >= from {
             assert!(self.positions.len() > 1, "committed operations are never dropped");
             self.positions.pop_back();
@@ -118,7 +118,7 @@ impl LogTail {
         &self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Option<impl Iterator<Item = &Operation> + Clone> {
+    ) -> Option<impl Iterator<Item = &LogOperation> + Clone> {
         let from = offset(self.recent.front()?.index, first)?;
         let to = offset(self.recent.front()?.index, last)?;
         (from <= to && to < self.recent.len()).then(|| self.recent.range(from..=to))
@@ -139,7 +139,7 @@ mod tests {
     fn tail_of(last: u64) -> LogTail {
         let mut tail = LogTail::at(OperationPosition::default());
         for index in 1..=last {
-            tail.push(Operation {
+            tail.push(LogOperation {
                 index: OperationIndex(index),
                 term: Term(1),
                 running_hash: index,

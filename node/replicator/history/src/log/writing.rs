@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::{Append, Ticket, Wal};
 
 use super::durable_state::DurableState;
@@ -155,18 +155,18 @@ impl Writing {
         self.under_way.is_empty()
     }
 
-    pub(super) fn took(&mut self, operation: &Operation) {
+    pub(super) fn took(&mut self, operation: &LogOperation) {
         self.unwritten_bytes += operation.weight();
         self.unpersisted_bytes += operation.weight();
     }
 
     /// The log was truncated from `from` on. `dropped` are the operations among them that were in memory.
-    pub(super) fn truncated(&mut self, from: OperationIndex, dropped: &[Operation]) {
+    pub(super) fn truncated(&mut self, from: OperationIndex, dropped: &[LogOperation]) {
         let weight_above = |index| -> usize {
             dropped
                 .iter()
                 .filter(|operation| operation.index > index)
-                .map(Operation::weight)
+                .map(LogOperation::weight)
                 .sum()
         };
         self.unwritten_bytes -= weight_above(self.appended);
@@ -259,7 +259,7 @@ impl Writing {
             if written.through > self.persisted {
                 let operations = tail.range(self.persisted + 1, written.through);
                 let operations = operations.expect("operations that are not on disk are in memory");
-                self.unpersisted_bytes -= operations.map(Operation::weight).sum::<usize>();
+                self.unpersisted_bytes -= operations.map(LogOperation::weight).sum::<usize>();
                 self.persisted = written.through;
             }
             if let Some(state) = &written.state {

@@ -11,7 +11,7 @@ use raftlog_net::budget::MemoryBudgetShare;
 use raftlog_net::streams::TailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
 use super::token::{Hashes, Seen, Token};
@@ -65,10 +65,10 @@ pub trait Collector: Send {
     fn bytes_wanted(&self) -> usize;
 
     /// Whether it takes this operation. Otherwise the cursor stops before it.
-    fn fits(&self, operation: &Operation) -> bool;
+    fn fits(&self, operation: &LogOperation) -> bool;
 
     /// Takes the next operation.
-    fn push(&mut self, operation: Operation);
+    fn push(&mut self, operation: LogOperation);
 }
 
 /// An [`Encoded`] that has its share of the budget, and takes operations.
@@ -137,10 +137,10 @@ impl Draft {
         self.encoded.last_erasure = erasure;
     }
 
-    pub(super) fn extend(&mut self, operations: Vec<Operation>) {
+    pub(super) fn extend(&mut self, operations: Vec<LogOperation>) {
         self.encoded
             .bytes
-            .reserve(operations.iter().map(Operation::weight).sum());
+            .reserve(operations.iter().map(LogOperation::weight).sum());
         for operation in operations {
             self.push(operation);
         }
@@ -166,11 +166,11 @@ impl Collector for Draft {
         (self.bytes_max / FULL_ENOUGH_DIVISOR).saturating_sub(self.encoded.bytes.len())
     }
 
-    fn fits(&self, operation: &Operation) -> bool {
+    fn fits(&self, operation: &LogOperation) -> bool {
         self.encoded.bytes.is_empty() || self.encoded.bytes.len() + operation.weight() <= self.bytes_max
     }
 
-    fn push(&mut self, operation: Operation) {
+    fn push(&mut self, operation: LogOperation) {
         let encoded = &mut self.encoded;
         encoded.last = Seen::of(&operation);
         let Encoding { tokens, hashes } = encoded.encoding;
@@ -242,7 +242,7 @@ impl Batch {
 }
 
 /// An operation for clients, without a resume token.
-pub fn logged(operation: Operation) -> v1::LoggedOperation {
+pub fn logged(operation: LogOperation) -> v1::LoggedOperation {
     let mut logged = v1::LoggedOperation {
         index: operation.index.0,
         term: operation.term.0,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::{ERASE_SUBJECT, Erasure};
-use raftlog_replicate_log::{ChunkRange, Operation};
+use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
+use raftlog_replicate_log::{ChunkRange, LogOperation};
 use raftlog_time::UnixMicros;
 
 use super::{Collector, Lane, OperationReader};
@@ -19,16 +19,16 @@ const PREDECESSORS_MAX: u64 = 1_000;
 /// Passes every operation to a function.
 struct Visitor<F>(F);
 
-impl<F: FnMut(Operation) + Send> Collector for Visitor<F> {
+impl<F: FnMut(LogOperation) + Send> Collector for Visitor<F> {
     fn bytes_wanted(&self) -> usize {
         usize::MAX
     }
 
-    fn fits(&self, _: &Operation) -> bool {
+    fn fits(&self, _: &LogOperation) -> bool {
         true
     }
 
-    fn push(&mut self, operation: Operation) {
+    fn push(&mut self, operation: LogOperation) {
         (self.0)(operation);
     }
 }
@@ -81,7 +81,7 @@ impl OperationReader {
     /// `before`. Such an erasure is usually repeated, so it also leaves out what an earlier one with the same selection has covered.
     pub async fn narrow(
         self: &Arc<Self>,
-        erasure: &mut Erasure,
+        erasure: &mut ErasureSelection,
         before: Option<UnixMicros>,
     ) -> Result<(), ReadError> {
         if let Some(before) = before {
@@ -106,7 +106,7 @@ impl OperationReader {
                 .until(first - 1, Some(1));
             while !cursor.is_done() {
                 cursor
-                    .collect(&mut Visitor(|found: Operation| first = found.index))
+                    .collect(&mut Visitor(|found: LogOperation| first = found.index))
                     .await?;
             }
         }
@@ -116,7 +116,7 @@ impl OperationReader {
 
     /// The end of the recent erasures with the same selection, or 0. It is 0 too after a restore has ignored an erasure, which may have
     /// left data before that end.
-    async fn covered_through(self: &Arc<Self>, erasure: &Erasure) -> Result<u64, ReadError> {
+    async fn covered_through(self: &Arc<Self>, erasure: &ErasureSelection) -> Result<u64, ReadError> {
         let filter = Filter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
         let held = self.log.dropped().borrow().index + 1;
         let last = *self.log.last_erasure().borrow();
@@ -125,8 +125,8 @@ impl OperationReader {
             .await?;
         let mut through = 0;
         let mut has_ignored = false;
-        let mut visitor = Visitor(|operation: Operation| {
-            let earlier = Erasure::of(&operation);
+        let mut visitor = Visitor(|operation: LogOperation| {
+            let earlier = ErasureSelection::of(&operation);
             has_ignored |= earlier.is_none();
             if let Some(earlier) = earlier
                 && earlier.subjects == erasure.subjects

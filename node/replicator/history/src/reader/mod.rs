@@ -27,7 +27,7 @@ use prometheus_client::registry::Registry;
 use raftlog_net::budget::{MemoryBudget, MemoryBudgetShare};
 use raftlog_net::streams::{LogTailCache, TailCachePool};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use crate::committed::{CommittedLog, ReadError};
 use crate::subjects::{Filter, SubjectIndex};
@@ -181,7 +181,7 @@ impl OperationReader {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<Operation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, ReadError> {
         let operations = self.log.fetch(first, last, bytes_max).await?;
         Some(operations)
             .filter(|it| !it.is_empty())

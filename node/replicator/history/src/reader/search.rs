@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::batch::BATCH_BYTES;
 use super::{Lane, OperationReader};
@@ -72,8 +72,8 @@ impl Plan {
     }
 
     /// Learns the size of operations from those that were read.
-    pub(super) fn fetched(&mut self, operations: &[Operation]) {
-        let bytes: usize = operations.iter().map(Operation::weight).sum();
+    pub(super) fn fetched(&mut self, operations: &[LogOperation]) {
+        let bytes: usize = operations.iter().map(LogOperation::weight).sum();
         if let Some(fitting) = (BYTES_PER_MATCH * operations.len()).checked_div(bytes) {
             self.together = self.together.min(fitting as u64).max(1);
         }
@@ -186,7 +186,7 @@ mod tests {
             indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
             together: READ_TOGETHER,
         };
-        let operation = Operation {
+        let operation = LogOperation {
             index: OperationIndex(0),
             term: Term(1),
             running_hash: 0,

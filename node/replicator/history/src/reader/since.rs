@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 
 use super::OperationReader;
@@ -30,7 +30,7 @@ impl OperationReader {
         &self,
         mut index: OperationIndex,
         range: Range<OperationIndex>,
-    ) -> Result<Option<Operation>, ReadError> {
+    ) -> Result<Option<LogOperation>, ReadError> {
         let mut before = index;
         let mut after = index;
         loop {

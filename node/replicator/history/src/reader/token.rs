@@ -10,7 +10,7 @@ use std::fmt;
 use raftlog_application::restored::is_after_erasure;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use crate::committed::ReadError;
@@ -71,7 +71,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    pub(super) fn of(operation: &Operation) -> Self {
+    pub(super) fn of(operation: &LogOperation) -> Self {
         Self {
             index: operation.index,
             running_hash: operation.running_hash,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_application::attributes::{InvalidEnvelope, check_subject};
 use raftlog_proto::FILTERS_MAX;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use thiserror::Error;
 
 /// Why a filter is refused. The messages do not quote the client's subjects.
@@ -75,9 +75,9 @@ impl Filter {
     }
 
     /// The subjects and prefixes of an erasure, if it has any.
-    pub(crate) fn of_erasure(erasure: &Erasure) -> Option<Self> {
+    pub(crate) fn of_erasure(erasure: &ErasureSelection) -> Option<Self> {
         erasure
-            .has_texts()
+            .has_subjects_or_prefixes()
             .then(|| Self::of(erasure.subjects.iter(), erasure.prefixes.iter()))
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -96,7 +96,7 @@ impl Subscriptions {
     }
 
     /// Takes the next operations. Those that it skips must have no subject.
-    pub(super) fn committed(&self, operations: &[Operation]) {
+    pub(super) fn committed(&self, operations: &[LogOperation]) {
         let registry = &mut *self.registry();
         registry.through = operations.last().map_or(registry.through, |last| last.index);
         if registry.subscribers.is_empty() {

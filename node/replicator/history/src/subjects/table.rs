@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use super::filter::Pattern;
@@ -78,7 +78,7 @@ impl Table {
     }
 
     /// Adds a later operation. Those that it skips must have no subject.
-    pub(super) fn add(&mut self, operation: &Operation) {
+    pub(super) fn add(&mut self, operation: &LogOperation) {
         assert!(operation.index > self.last.index, "operations are added in order");
         let skipped = (operation.index - self.last.index - 1).saturating_mul(SKIPPED_BYTES);
         let log_bytes = skipped.saturating_add(operation.weight() as u64);

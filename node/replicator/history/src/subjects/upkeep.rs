@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -92,14 +92,14 @@ impl Shared {
                 continue;
             }
             let in_log = match self.log.look_up(last.index).await {
-                Ok(operation) => operation.as_ref().map(Operation::position),
+                Ok(operation) => operation.as_ref().map(LogOperation::position),
                 // The file could not be built again, and the reads of all other chunks need it.
                 Err(ReadError::Damaged(_)) => Some(last),
                 Err(_) => self
                     .fetch(last.index, last.index)
                     .await?
                     .first()
-                    .map(Operation::position),
+                    .map(LogOperation::position),
             };
             match in_log {
                 Some(position) if position == last => {
@@ -145,7 +145,7 @@ impl Shared {
         }
     }
 
-    fn add(&self, operations: &[Operation]) {
+    fn add(&self, operations: &[LogOperation]) {
         let mut parts = self.parts_mut();
         let had_subjects = parts.head.has_subjects();
         for operation in operations {
@@ -325,7 +325,11 @@ impl Shared {
     }
 
     /// Committed operations from `first` on. There are none if `first` was dropped, which is then published.
-    async fn fetch(&self, first: OperationIndex, last: OperationIndex) -> Result<Vec<Operation>, Stopping> {
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+    ) -> Result<Vec<LogOperation>, Stopping> {
         loop {
             match self.log.fetch(first, last, FETCH_BYTES).await {
                 Ok(operations) => return Ok(operations),

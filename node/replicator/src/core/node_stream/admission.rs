@@ -4,7 +4,7 @@ use raftlog_application::restored::is_after_erasure;
 use raftlog_history::Fork;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
-use raftlog_replicate_log::{Hello, OperationPosition};
+use raftlog_replicate_log::{NodeHandshake, OperationPosition};
 
 use crate::core::config::Config;
 use crate::core::effect::{Effect, Refusal};
@@ -24,7 +24,7 @@ pub(in crate::core) struct Admission {
 impl Admission {
     /// Returns `None` if the node is admitted. A node of another cluster is admitted only if that cluster was recovered from this
     /// replicator's cluster, at or after the commit index here.
-    pub(in crate::core) fn refusal(&self, hello: &Hello) -> Option<Refusal> {
+    pub(in crate::core) fn refusal(&self, hello: &NodeHandshake) -> Option<Refusal> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;
@@ -58,7 +58,7 @@ impl Admission {
     /// The data directory is quarantined if the replicator's own node now belongs to a cluster that was recovered from this cluster with
     /// fewer operations than are committed here. The replicator then starts empty, or with the shared part of a sealed history. While a
     /// node of the old cluster is connected, that cluster still exists, and the other node is refused.
-    pub(in crate::core) fn quarantine(&self, hello: &Hello, config: &Config) -> Option<Effect> {
+    pub(in crate::core) fn quarantine(&self, hello: &NodeHandshake, config: &Config) -> Option<Effect> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;

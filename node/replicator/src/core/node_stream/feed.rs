@@ -7,7 +7,7 @@ use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_history::Log;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{Operation, StartAction, StateSnapshot};
+use raftlog_replicate_log::{LogOperation, ReplicatorStartAction, StateSnapshot};
 
 use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::Config;
@@ -38,7 +38,7 @@ pub(super) enum Agreement {
 pub(super) fn agree(
     log: &mut Log,
     config: &Config,
-    action: StartAction,
+    action: ReplicatorStartAction,
     needs_state: bool,
     effects: &mut Vec<Effect>,
 ) -> Result<Agreement, Rejected> {
@@ -51,8 +51,8 @@ pub(super) fn agree(
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
-        StartAction::WaitUntil(_) => Ok(Agreement::Through(commit)),
-        StartAction::Restore(StateSnapshot { position, .. })
+        ReplicatorStartAction::WaitUntil(_) => Ok(Agreement::Through(commit)),
+        ReplicatorStartAction::Restore(StateSnapshot { position, .. })
             if log.retains_all() && position.index > commit && commit > log.base().index =>
         {
             Err(Rejected::Protocol(anyhow!(
@@ -62,37 +62,39 @@ pub(super) fn agree(
                 position.index
             )))
         }
-        StartAction::Restore(StateSnapshot { position, size }) => {
+        ReplicatorStartAction::Restore(StateSnapshot { position, size }) => {
             let snapshot_index_min = needs_state.then_some(log.base().index);
             check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
                 .map(Agreement::Snapshot)
                 .map_err(Rejected::Protocol)
         }
-        StartAction::BeginAfter(position) if position.index > commit && commit == log.base().index => {
+        ReplicatorStartAction::BeginAfter(position)
+            if position.index > commit && commit == log.base().index =>
+        {
             Ok(Agreement::LaterBeginning)
         }
-        StartAction::BeginAfter(position) => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::BeginAfter(position) => Err(Rejected::Protocol(anyhow!(
             "it begins the history after index {}, but this replicator has committed {commit}",
             position.index
         ))),
-        StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
+        ReplicatorStartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
             Ok(Agreement::Through(from - 1))
         }
-        StartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
         ))),
-        StartAction::CutTo(to) if to < cut_min => Err(Rejected::Fatal(format!(
+        ReplicatorStartAction::TruncateTo(to) if to < cut_min => Err(Rejected::Fatal(format!(
             "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
              the node or of the replicator has the log of another cluster, or a different history; nothing was \
              dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
              process that has the wrong data with an empty data directory; {KEEP}",
             to + 1
         ))),
-        StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::TruncateTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
             "it truncates the log to index {to}, but this replicator's log ends at {last}"
         ))),
-        StartAction::CutTo(to) => {
+        ReplicatorStartAction::TruncateTo(to) => {
             log.truncate(to + 1, effects);
             Ok(Agreement::Through(to))
         }
@@ -104,7 +106,7 @@ pub(super) fn take_all(
     log: &mut Log,
     node: NodeNumber,
     mut agreed: OperationIndex,
-    operations: Vec<Operation>,
+    operations: Vec<LogOperation>,
     effects: &mut Vec<Effect>,
 ) -> Result<OperationIndex, Rejected> {
     let mut next = None;
@@ -127,7 +129,7 @@ fn take(
     log: &mut Log,
     node: NodeNumber,
     agreed: OperationIndex,
-    operation: Operation,
+    operation: LogOperation,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Rejected> {
     let index = operation.index;

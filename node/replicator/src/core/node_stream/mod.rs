@@ -10,7 +10,10 @@ use raftlog_application::replicated_state::Parent;
 use raftlog_executors::{Order, SnapshotState};
 use raftlog_history::Log;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
-use raftlog_replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId};
+use raftlog_replicate_log::{
+    LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
+    ReplicatorStartAction, ReplicatorStreamId,
+};
 
 use super::config::Config;
 use super::effect::{Effect, Refusal, Snapshot, Story};
@@ -34,7 +37,7 @@ pub(super) struct NodeLink {
 
 #[derive(Debug)]
 struct NodeStream {
-    id: StreamId,
+    id: ReplicatorStreamId,
     cluster: ClusterId,
     member: MemberId,
     /// Both logs are known to agree up to here: `commit ≤ agreed ≤ last`. Absent until the node has sent
@@ -47,7 +50,7 @@ struct NodeStream {
     /// The ID of the node's unanswered request for a snapshot.
     snapshot_request: Option<u64>,
     /// The last progress that was sent to the node.
-    reported: Option<Progress>,
+    reported: Option<ReplicatorProgress>,
 }
 
 impl NodeLink {
@@ -68,12 +71,12 @@ impl NodeLink {
         }
     }
 
-    pub(super) fn stream(&self) -> Option<StreamId> {
+    pub(super) fn stream(&self) -> Option<ReplicatorStreamId> {
         self.stream.as_ref().map(|stream| stream.id)
     }
 
     /// The stream, if operations may follow on it.
-    pub(super) fn started(&self) -> Option<StreamId> {
+    pub(super) fn started(&self) -> Option<ReplicatorStreamId> {
         self.stream().filter(|_| self.agreed().is_some())
     }
 
@@ -106,7 +109,7 @@ impl NodeLink {
         self.incoming().is_some_and(IncomingSnapshot::is_complete)
     }
 
-    pub(super) fn open(&mut self, id: StreamId, hello: &Hello) {
+    pub(super) fn open(&mut self, id: ReplicatorStreamId, hello: &NodeHandshake) {
         self.refused = None;
         self.parent = hello.parent;
         self.stream = Some(NodeStream {
@@ -139,7 +142,7 @@ impl NodeLink {
     /// Takes the start message of a node whose commit index is `commit`.
     pub(super) fn start(
         &mut self,
-        action: StartAction,
+        action: ReplicatorStartAction,
         commit: OperationIndex,
         needs_state: bool,
         config: &Config,
@@ -170,7 +173,7 @@ impl NodeLink {
     /// Appends the node's operations to the log. Returns the last index up to which both logs agree.
     pub(super) fn feed(
         &mut self,
-        operations: Vec<Operation>,
+        operations: Vec<LogOperation>,
         config: &Config,
         log: &mut Log,
         effects: &mut Vec<Effect>,
@@ -194,7 +197,7 @@ impl NodeLink {
     }
 
     /// Sends the progress, if it has changed.
-    pub(super) fn report(&mut self, progress: Progress, effects: &mut Vec<Effect>) {
+    pub(super) fn report(&mut self, progress: ReplicatorProgress, effects: &mut Vec<Effect>) {
         if let Some(stream) = &mut self.stream
             && stream.agreed.is_some()
             && stream.reported.replace(progress) != Some(progress)
@@ -289,7 +292,7 @@ impl NodeLink {
     }
 
     /// A snapshot has replaced the log, and resulted in this position.
-    pub(super) fn installed(&mut self, position: Position, effects: &mut Vec<Effect>) {
+    pub(super) fn installed(&mut self, position: ReplicatorPosition, effects: &mut Vec<Effect>) {
         let Some(stream) = &mut self.stream else { return };
         if std::mem::take(&mut stream.installing) {
             stream.agreed = Some(position.commit.index);

@@ -6,10 +6,10 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{Rig, fatal, follows, follows_at, log};
 use super::snapshots::fetch;
-use crate::core::{Event, Operation, StartAction, StateSnapshot, ToReplicator};
+use crate::core::{Event, LogOperation, ReplicatorStartAction, StateSnapshot, ToReplicator};
 
 /// Two operations without attributes, and two with the times 10 and 20.
-fn raised() -> Vec<Operation> {
+fn raised() -> Vec<LogOperation> {
     let mut ours = log(&[1, 1]);
     for time in [10, 20] {
         ours.push(follows_at(ours.last().unwrap().position(), time, "timed"));
@@ -23,7 +23,7 @@ fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed()
     let (mut rig, _) = Rig::holding(&ours, 2);
     assert_eq!(rig.core.status().attributes_from, OperationIndex(0));
     rig.restart_after_power_failure();
-    rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
+    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
     rig.settle();
     rig.restart_after_power_failure();
     let status = rig.core.status();
@@ -53,7 +53,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
     let mut rig = Rig::new();
     let stream = rig.opened();
     let start = ToReplicator::Start {
-        action: StartAction::Restore(StateSnapshot { position, size: 2 }),
+        action: ReplicatorStartAction::Restore(StateSnapshot { position, size: 2 }),
         commit: position.index,
         attributes_from: OperationIndex(3),
         snapshot_follows: false,
@@ -89,7 +89,7 @@ fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restar
             if restarts {
                 rig.restart_after_power_failure();
             }
-            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), commit);
+            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), commit);
             rig.feed(stream, std::slice::from_ref(&next), 5);
             match (fatal(&rig.others), problem) {
                 (Some(why), Some(problem)) => assert!(why.contains(problem), "{why}"),

@@ -13,8 +13,8 @@ use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, Rig, follows};
 use crate::core::{
-    Config, Effect, Event, FetchId, Operation, OperationPosition, StartAction, StateSnapshot, StreamId,
-    ToReplicator,
+    Config, Effect, Event, FetchId, LogOperation, OperationPosition, ReplicatorStartAction,
+    ReplicatorStreamId, StateSnapshot, ToReplicator,
 };
 
 const SEED: &str = "REPLICATOR_SEED";
@@ -23,11 +23,11 @@ const STATE: &[u8] = &[1, 1];
 
 /// The node's log, of which `commit` is committed, and up to `fed` was sent on the open stream.
 struct Cluster {
-    log: Vec<Operation>,
+    log: Vec<LogOperation>,
     commit: u64,
     fed: u64,
     term: u64,
-    stream: Option<StreamId>,
+    stream: Option<ReplicatorStreamId>,
     /// The node's log begins after this index, where the node has a snapshot.
     base: u64,
     /// The snapshot that is being sent on this stream.
@@ -94,10 +94,10 @@ impl Cluster {
         let mut restoring = None;
         let action = if position.last.index >= OperationIndex(self.base) && agrees(position.last) {
             self.fed = position.last.index.0;
-            StartAction::ResumeFrom(position.last.index + 1)
+            ReplicatorStartAction::ResumeFrom(position.last.index + 1)
         } else if position.commit.index >= OperationIndex(self.base) {
             self.fed = position.commit.index.0;
-            StartAction::CutTo(position.commit.index)
+            ReplicatorStartAction::TruncateTo(position.commit.index)
         } else {
             let state = Bytes::from_static(STATE);
             let index = self.base;
@@ -107,7 +107,7 @@ impl Cluster {
                 state,
                 sent: 0,
             });
-            StartAction::Restore(StateSnapshot {
+            ReplicatorStartAction::Restore(StateSnapshot {
                 position: self.position(index),
                 size: STATE.len() as u64,
             })
@@ -302,7 +302,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
 }
 
 /// The replicator's log matches that of the node, and requests for earlier operations are refused.
-fn read_all(rig: &mut Rig, log: &[Operation]) {
+fn read_all(rig: &mut Rig, log: &[LogOperation]) {
     let first = rig.core.status().compacted_through + 1;
     let mut next = first.saturating_sub(1).max(OperationIndex(1));
     while next <= OperationIndex(log.len() as u64) {

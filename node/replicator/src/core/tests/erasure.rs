@@ -2,28 +2,28 @@
 
 use raftlog_application::restored::id_after_erasure;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_storage::{FileName, Op};
 
 use super::rig::{NODE, Rig, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
-use crate::core::{Effect, Event, Operation, Parent, StartAction};
+use crate::core::{Effect, Event, LogOperation, Parent, ReplicatorStartAction};
 
 /// Commits an erasure of the operation with this index, and turns that into a stub in `log`.
-pub(super) fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
+pub(super) fn erase(rig: &mut Rig, log: &mut Vec<LogOperation>, index: u64) {
     let last = log.last().unwrap().position();
-    let erasure = Erasure {
+    let erasure = ErasureSelection {
         indexes: [index].into(),
         from: index,
         through: last.index.0,
-        ..Erasure::default()
+        ..ErasureSelection::default()
     };
     let (envelope, data) = erasure.encode();
     let mut operation = follows_at(last, 1000, data);
     let attributes = operation.attributes.as_mut().unwrap();
     attributes.envelope = envelope;
     attributes.hash = attributes.expected_hash(last.attributes_hash);
-    let stream = rig.started(StartAction::CutTo(last.index), 0);
+    let stream = rig.started(ReplicatorStartAction::TruncateTo(last.index), 0);
     rig.feed(stream, std::slice::from_ref(&operation), operation.index.0);
     rig.settle();
     log[usize::try_from(index - 1).unwrap()].erase();

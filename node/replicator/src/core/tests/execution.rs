@@ -5,13 +5,13 @@ use raftlog_history::LogConfig;
 use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, Rig, follows, log};
-use crate::core::{Config, Event, Operation, OperationPosition, StartAction, ToReplicator};
+use crate::core::{Config, Event, LogOperation, OperationPosition, ReplicatorStartAction, ToReplicator};
 
 #[test]
 fn committed_operations_are_executed_in_order() {
     let ours = log(&[1; 10]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     for (from, to, commit, executed) in [
         (0, 3, 0, 0),
         (3, 6, 4, 4),
@@ -30,7 +30,7 @@ fn committed_operations_are_executed_in_order() {
 fn progress_that_only_confirms_operations_waits_for_the_executor_or_the_next_write() {
     let ours = log(&[1; 3]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let told = rig.progress;
     rig.feed(stream, &ours[..1], 0);
     assert!(
@@ -64,7 +64,7 @@ fn slow_executor_delays_only_execution() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=2_000 {
         let operation = follows(previous, 1, vec![b'x'; 100]);
@@ -99,7 +99,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     let mut fed = OperationIndex(0);
     // The executor cannot reduce uncommitted operations.
@@ -139,7 +139,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(fed + 1),
+            action: ReplicatorStartAction::ResumeFrom(fed + 1),
             commit: fed,
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -152,7 +152,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(fed + 1),
+            action: ReplicatorStartAction::ResumeFrom(fed + 1),
             commit: fed + 1_000,
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -178,12 +178,12 @@ fn runs_are_limited_in_bytes_but_never_empty() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
-    let mut operations: Vec<Operation> = Vec::new();
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+    let mut operations: Vec<LogOperation> = Vec::new();
     for length in [1, 1, 1 << 20, 1, 4_000, 4_000, 1] {
         let previous = operations
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         operations.push(follows(previous, 1, vec![0; length]));
     }
     rig.feed(stream, &operations, 7);
@@ -198,7 +198,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
 #[test]
 fn partly_executed_run_counts_partly() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(2),

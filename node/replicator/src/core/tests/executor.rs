@@ -8,8 +8,8 @@ use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, Operation, OperationPosition, Parent, Snapshot, StartAction, StateSnapshot,
-    StreamId, ToReplicator,
+    Config, Effect, Event, LogOperation, OperationPosition, Parent, ReplicatorStartAction,
+    ReplicatorStreamId, Snapshot, StateSnapshot, ToReplicator,
 };
 
 fn state_machine() -> Config {
@@ -42,9 +42,9 @@ fn detach(rig: &mut Rig) {
 }
 
 /// A replicator with this log, committed and on disk, and executed if a state machine is attached.
-fn fed(config: Config, log: &[Operation], attached: Option<u64>) -> (Rig, StreamId) {
+fn fed(config: Config, log: &[LogOperation], attached: Option<u64>) -> (Rig, ReplicatorStreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     if let Some(applied) = attached {
         attach(&mut rig, applied, None);
     }
@@ -55,19 +55,19 @@ fn fed(config: Config, log: &[Operation], attached: Option<u64>) -> (Rig, Stream
     (rig, stream)
 }
 
-fn long_log(operations: u64) -> Vec<Operation> {
-    let mut log: Vec<Operation> = Vec::new();
+fn long_log(operations: u64) -> Vec<LogOperation> {
+    let mut log: Vec<LogOperation> = Vec::new();
     for _ in 0..operations {
         let previous = log
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
 }
 
 /// A rig whose log begins after operation 34, as the node keeps a snapshot up to 40.
-fn compacted() -> (Rig, StreamId, Vec<Operation>) {
+fn compacted() -> (Rig, ReplicatorStreamId, Vec<LogOperation>) {
     let ours = long_log(50);
     let (mut rig, stream) = fed(state_machine(), &ours, Some(0));
     rig.handle(Event::Received {
@@ -106,7 +106,7 @@ fn closed(effects: &[Effect]) -> Option<String> {
     })
 }
 
-fn chunk(rig: &mut Rig, stream: StreamId, offset: u64, data: &[u8]) {
+fn chunk(rig: &mut Rig, stream: ReplicatorStreamId, offset: u64, data: &[u8]) {
     assert!(rig.core.takes_feed());
     rig.handle(Event::Received {
         stream,
@@ -165,7 +165,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::Start {
-                    action: StartAction::ResumeFrom(next),
+                    action: ReplicatorStartAction::ResumeFrom(next),
                     commit: next - 1,
                     attributes_from: OperationIndex(0),
                     snapshot_follows: false,
@@ -183,7 +183,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
 fn state_machine_ahead_of_the_replicator_gets_nothing_twice() {
     let ours = log(&[1; 9]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 7, Some(cluster(1)));
     for operation in &ours {
         rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
@@ -204,7 +204,7 @@ fn state_machine_ahead_of_the_replicator_gets_nothing_twice() {
 fn state_machine_far_ahead_does_not_block_the_feed() {
     let ours = long_log(200);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 190, Some(cluster(1)));
     for operation in &ours {
         assert!(rig.core.takes_feed(), "at {}", operation.index);
@@ -218,7 +218,7 @@ fn state_machine_far_ahead_does_not_block_the_feed() {
 fn operations_at_a_disconnected_state_machine_count_as_not_executed() {
     let ours = log(&[1; 9]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 0, None);
     rig.feed(stream, &ours, 9);
     assert_eq!(rig.core.status().executing_operations, 9);
@@ -251,7 +251,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
         rig.handle(Event::Received {
             stream,
             message: ToReplicator::Start {
-                action: StartAction::ResumeFrom(OperationIndex(1)),
+                action: ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
                 commit: OperationIndex(0),
                 attributes_from: OperationIndex(0),
                 snapshot_follows: false,
@@ -287,7 +287,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     rig.core.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(3)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(3)),
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -329,7 +329,10 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     assert!(rig.core.position().needs_state);
     // The node has a snapshot up to 40. The replicator's log ends at 50.
     let position = ours[39].position();
-    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 12 }), 50);
+    let stream = rig.started(
+        ReplicatorStartAction::Restore(StateSnapshot { position, size: 12 }),
+        50,
+    );
     chunk(&mut rig, stream, 0, &[1, 4, 7, 7]);
     rig.handle(Event::Executor(ExecutorEvent::RestoreTaken {
         restore: 1,
@@ -363,7 +366,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(51)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(51)),
             commit: OperationIndex(50),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -393,7 +396,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
     );
     // With a restore announced, the stream stays open.
     let position = ours[39].position();
-    let action = StartAction::Restore(StateSnapshot { position, size: 12 });
+    let action = ReplicatorStartAction::Restore(StateSnapshot { position, size: 12 });
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
@@ -434,7 +437,10 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
         attributes_hash: 0,
     };
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
+    let stream = rig.started(
+        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        8,
+    );
     assert!(!rig.core.takes_feed(), "no state machine is connected to take it");
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
@@ -456,12 +462,18 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     assert_eq!(rig.printed, [9]);
     // After a power failure directly after the executor's answer, the executor is ahead.
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
+    let stream = rig.started(
+        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        8,
+    );
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
     rig.restart_after_power_failure();
     attach(&mut rig, 8, Some(cluster(1)));
-    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
+    let stream = rig.started(
+        ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+        8,
+    );
     rig.others.clear();
     attach(&mut rig, 8, Some(cluster(1)));
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
@@ -473,7 +485,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     assert_eq!(rig.printed, [9]);
 }
 
-type Breaks = fn(&mut Rig, StreamId);
+type Breaks = fn(&mut Rig, ReplicatorStreamId);
 
 #[test]
 fn interrupted_restore_is_aborted_and_repeated() {
@@ -515,7 +527,10 @@ fn interrupted_restore_is_aborted_and_repeated() {
     for (name, breaks, aborts) in breaks {
         let mut rig = Rig::with(state_machine(), 1);
         attach(&mut rig, 0, None);
-        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
+        let stream = rig.started(
+            ReplicatorStartAction::Restore(StateSnapshot { position, size: 5 }),
+            8,
+        );
         attach(&mut rig, 0, None);
         chunk(&mut rig, stream, 0, &[1, 4, 9]);
         restores(&mut rig);
@@ -529,7 +544,10 @@ fn interrupted_restore_is_aborted_and_repeated() {
         }));
         rig.settle();
         assert_eq!(rig.core.position().last.index, OperationIndex(0), "{name}");
-        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 4 }), 8);
+        let stream = rig.started(
+            ReplicatorStartAction::Restore(StateSnapshot { position, size: 4 }),
+            8,
+        );
         attach(&mut rig, 0, None);
         restores(&mut rig);
         chunk(&mut rig, stream, 0, &[1, 4, 9, 9]);
@@ -553,7 +571,10 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
     };
     let mut rig = Rig::with(state_machine(), 1);
     let size = 2 + 40 * (1 << 20);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size }), 8);
+    let stream = rig.started(
+        ReplicatorStartAction::Restore(StateSnapshot { position, size }),
+        8,
+    );
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4]);
     let mut untaken = 0;
@@ -625,7 +646,7 @@ fn copy_has_the_position_at_which_it_began() {
 fn copy_is_sent_only_after_its_position_is_durable() {
     let ours = log(&[1; 5]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 0, None);
     rig.handle(Event::Received {
         stream,
@@ -698,7 +719,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
     };
     let emit = |last| Event::Executor(ExecutorEvent::Emitted(last));
     let answer = |after| {
-        let outputs = raftlog_replicate_log::Outputs::new(after, Vec::new());
+        let outputs = raftlog_replicate_log::OutputBatch::new(after, Vec::new());
         Event::Executor(ExecutorEvent::Outputs(outputs))
     };
     let effects = |rig: &mut Rig, event: Event| -> String {

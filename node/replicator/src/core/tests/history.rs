@@ -6,7 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, Rig, fatal};
 use super::snapshots::{fetch, filled, long_log};
-use crate::core::{Config, Effect, Event, Refusal, StartAction, StateSnapshot, ToReplicator};
+use crate::core::{Config, Effect, Event, Refusal, ReplicatorStartAction, StateSnapshot, ToReplicator};
 
 /// Without `retain_all`, hardly anything would be kept.
 fn config() -> Config {
@@ -46,7 +46,7 @@ fn nothing_is_dropped_even_on_a_full_disk() {
 fn log_does_not_wait_for_the_executor() {
     let ours = long_log(150);
     let mut rig = Rig::with(config(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 150);
     while rig.disk_step() {}
     assert!(rig.core.takes_feed() && rig.printed.is_empty());
@@ -58,7 +58,7 @@ fn start_skips_the_history_and_checks_it_later() {
     let (mut rig, _) = filled(config(), &ours[..100]);
     for last in [100, 101, 150] {
         let next = rig.core.status().last.index + 1;
-        let stream = rig.started(StartAction::ResumeFrom(next), 0);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(next), 0);
         for operation in &ours[usize::try_from(next.0).unwrap() - 1..last] {
             rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
             rig.settle();
@@ -88,7 +88,10 @@ fn snapshot_that_would_leave_a_gap_is_refused() {
     let position = ours[7].position();
     for held in [0, 3] {
         let (mut rig, _) = filled(config(), &ours[..held]);
-        rig.started(StartAction::Restore(StateSnapshot { position, size: 2 }), 8);
+        rig.started(
+            ReplicatorStartAction::Restore(StateSnapshot { position, size: 2 }),
+            8,
+        );
         let is_refusal = |effect: &Effect| matches!(effect, Effect::Close(_, Refusal::Protocol { .. }));
         assert_eq!(rig.others.iter().any(is_refusal), held > 0);
     }

@@ -6,7 +6,7 @@ use raftlog_storage::DiskErrorKind;
 use raftlog_storage::identity::Identity;
 
 use super::rig::{Rig, cluster, log, member};
-use crate::core::{Effect, Replicator, StartAction};
+use crate::core::{Effect, Replicator, ReplicatorStartAction};
 
 fn stored(rig: &mut Rig) -> Identity {
     Identity::load(&mut rig.disk).unwrap().unwrap()
@@ -15,7 +15,7 @@ fn stored(rig: &mut Rig) -> Identity {
 /// A replicator whose first batch is on disk, and whose identity file is written next.
 fn with_its_first_batch() -> Rig {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     while rig.disk_queue.front().is_none_or(|(id, _)| *id != STORE_IDENTITY) {
         assert_eq!(stored(&mut rig).cluster, None);
@@ -46,7 +46,7 @@ fn restart_stores_an_identity_that_a_crash_prevented() {
     for power_failure in [false, true] {
         let mut rig = with_its_first_batch();
         rig.restart(power_failure);
-        rig.started(StartAction::ResumeFrom(OperationIndex(4)), 3);
+        rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(4)), 3);
         rig.settle();
         assert_eq!(rig.core.progress().executed_index, OperationIndex(3));
         assert_eq!(stored(&mut rig).cluster, Some(cluster(1)));

@@ -6,7 +6,8 @@ use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{
-    Config, Effect, Event, Leading, Operation, OperationPosition, StartAction, StreamId, ToReplicator,
+    Config, Effect, Event, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorStartAction,
+    ReplicatorStreamId, ToReplicator,
 };
 
 fn on_leader() -> Config {
@@ -25,10 +26,10 @@ fn on_leader() -> Config {
     }
 }
 
-fn leading(rig: &mut Rig, stream: StreamId, leads: Option<u64>, execute_after: u64) {
+fn leading(rig: &mut Rig, stream: ReplicatorStreamId, leads: Option<u64>, execute_after: u64) {
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::Leading(Leading {
+        message: ToReplicator::Leading(LeadershipUpdate {
             leads: leads.map(Term),
             execute_after: OperationIndex(execute_after),
         }),
@@ -38,9 +39,9 @@ fn leading(rig: &mut Rig, stream: StreamId, leads: Option<u64>, execute_after: u
 }
 
 /// A replicator with this log, committed and on disk. Nothing is executed.
-fn fed(log: &[Operation]) -> (Rig, StreamId) {
+fn fed(log: &[LogOperation]) -> (Rig, ReplicatorStreamId) {
     let mut rig = Rig::with(on_leader(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, log, log.len() as u64);
     rig.settle();
     (rig, stream)
@@ -63,7 +64,7 @@ fn closed(rig: &mut Rig) -> Option<String> {
 #[test]
 fn leadership_is_received_however_many_operations_wait() {
     let mut rig = Rig::with(on_leader(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=300 {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
@@ -100,7 +101,7 @@ fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
         ..on_leader()
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut rig, stream, Some(2), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=10 {
@@ -175,7 +176,7 @@ fn operations_up_to_a_mark_are_not_repeated_while_its_position_is_read() {
     for execute_after in [0, 5] {
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::Leading(Leading {
+            message: ToReplicator::Leading(LeadershipUpdate {
                 leads: Some(Term(3)),
                 execute_after: OperationIndex(execute_after),
             }),
@@ -243,7 +244,7 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
     assert!(rig.revoked);
     assert!(executed(&mut rig).is_empty());
     // The node reconnects, and still leads.
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(
         executed(&mut rig).is_empty(),
         "the node has not reported that it leads"
@@ -256,7 +257,7 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
     );
     // After a restart, the process only knows the mark, and not which replicator executed which operations.
     rig.restart_after_kill();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(10)), 9);
     leading(&mut rig, stream, Some(3), 7);
     assert_eq!(executed(&mut rig), [8, 9]);
     rig.handle(Event::Stop);
@@ -270,11 +271,11 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
 
 #[test]
 fn snapshots_and_compaction_stay_at_or_below_the_mark() {
-    let mut ours: Vec<Operation> = Vec::new();
+    let mut ours: Vec<LogOperation> = Vec::new();
     for _ in 0..100 {
         let previous = ours
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         ours.push(follows(previous, 1, vec![b'x'; 60_000]));
     }
     let (mut rig, stream) = fed(&ours);
@@ -309,7 +310,7 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     rig.handle(Event::NodeClosed { stream });
     rig.restart_after_power_failure();
     let last = rig.core.position().last.index;
-    let stream = rig.started(StartAction::ResumeFrom(last + 1), last.0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(last + 1), last.0);
     leading(&mut rig, stream, Some(4), 70);
     rig.printed.clear();
     assert_eq!(executed(&mut rig), (71..=last.0).collect::<Vec<_>>());
@@ -342,13 +343,13 @@ fn switching_execute_on_repeats_no_operation() {
     rig.config.execution.execute_on = ExecuteOn::Leader;
     rig.restart_after_kill();
     rig.printed.clear();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(6)), 5);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(6)), 5);
     rig.feed(stream, &ours[5..], 9);
     leading(&mut rig, stream, Some(2), 0);
     assert_eq!(executed(&mut rig), [6, 7, 8, 9]);
     rig.config.execution.execute_on = ExecuteOn::EveryNode;
     rig.restart_after_kill();
-    rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
+    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(executed(&mut rig).is_empty());
 }
 
@@ -378,7 +379,7 @@ fn invalid_leadership_messages_end_the_stream() {
 fn restored_operations_are_not_executed_even_after_a_crash() {
     let mut rig = Rig::new();
     let ours = log(&[1; 6]);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut rig, stream, None, 4);
     rig.feed(stream, &ours, 2);
     assert!(executed(&mut rig).is_empty());
@@ -387,7 +388,7 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
     let stream = rig.opened();
     leading(&mut rig, stream, None, 4);
     let message = ToReplicator::Start {
-        action: StartAction::ResumeFrom(OperationIndex(7)),
+        action: ReplicatorStartAction::ResumeFrom(OperationIndex(7)),
         commit: OperationIndex(6),
         attributes_from: OperationIndex(0),
         snapshot_follows: false,

@@ -6,8 +6,8 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Effect, Event, Notice, Operation, OperationPosition, Parent, Position, Refusal, StartAction, Status,
-    Story, StreamId, ToReplicator,
+    Effect, Event, LogOperation, Notice, OperationPosition, Parent, Refusal, ReplicatorPosition,
+    ReplicatorStartAction, ReplicatorStreamId, Status, Story, ToReplicator,
 };
 
 /// The replicator's reaction.
@@ -36,7 +36,7 @@ fn taken(rig: &mut Rig) -> Taken {
 
 #[test]
 fn start_actions() {
-    use StartAction::{CutTo, ResumeFrom, WaitUntil};
+    use ReplicatorStartAction::{ResumeFrom, TruncateTo, WaitUntil};
     // The log has 5 operations, of which 3 are committed.
     for (action, commit, expected) in [
         (ResumeFrom(OperationIndex(6)), 3, Taken::Holds(5, 3)),
@@ -50,12 +50,12 @@ fn start_actions() {
         (ResumeFrom(OperationIndex(3)), 5, Taken::Refused),
         (ResumeFrom(OperationIndex(0)), 5, Taken::Refused),
         (ResumeFrom(OperationIndex::MAX), 5, Taken::Refused),
-        (CutTo(OperationIndex(4)), 3, Taken::Holds(4, 3)),
-        (CutTo(OperationIndex(3)), 5, Taken::Holds(3, 3)),
-        (CutTo(OperationIndex(5)), 5, Taken::Holds(5, 5)),
-        (CutTo(OperationIndex(6)), 5, Taken::Refused),
-        (CutTo(OperationIndex(2)), 2, Taken::Fatal),
-        (CutTo(OperationIndex(0)), 0, Taken::Fatal),
+        (TruncateTo(OperationIndex(4)), 3, Taken::Holds(4, 3)),
+        (TruncateTo(OperationIndex(3)), 5, Taken::Holds(3, 3)),
+        (TruncateTo(OperationIndex(5)), 5, Taken::Holds(5, 5)),
+        (TruncateTo(OperationIndex(6)), 5, Taken::Refused),
+        (TruncateTo(OperationIndex(2)), 2, Taken::Fatal),
+        (TruncateTo(OperationIndex(0)), 0, Taken::Fatal),
         (WaitUntil(OperationIndex(3)), 1, Taken::Holds(5, 3)),
     ] {
         let (mut rig, _) = Rig::holding(&log(&[1, 1, 1, 1, 1]), 3);
@@ -68,7 +68,7 @@ fn start_actions() {
 fn fed_operations() {
     let ours = log(&[1, 1, 1, 1, 1]);
     let theirs = log(&[1, 1, 1, 2, 2, 2]);
-    let bad_hash = Operation {
+    let bad_hash = LogOperation {
         running_hash: 1,
         ..follows(ours[4].position(), 1, "x")
     };
@@ -117,7 +117,7 @@ fn fatal_errors_name_the_index() {
     let (mut rig, stream) = Rig::holding(&ours, 3);
     rig.feed(
         stream,
-        &[Operation {
+        &[LogOperation {
             running_hash: 0,
             ..follows(ours[2].position(), 1, "x")
         }],
@@ -130,7 +130,7 @@ fn fatal_errors_name_the_index() {
         "{why}"
     );
     let (mut rig, _) = Rig::holding(&ours, 3);
-    rig.started(StartAction::CutTo(OperationIndex(1)), 1);
+    rig.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
     let effects = rig.take_others();
     let why = fatal(&effects).unwrap();
     assert!(
@@ -147,12 +147,12 @@ fn position_is_the_first_message() {
     let ours = log(&[1, 1, 2]);
     let (mut rig, _) = Rig::holding(&ours, 2);
     let stream = rig.opened();
-    let empty = Position {
+    let empty = ReplicatorPosition {
         feature_level: FeatureLevel::LATEST,
         directory_level: Some(FeatureLevel::FIRST),
-        ..Position::default()
+        ..ReplicatorPosition::default()
     };
-    let expected = Position {
+    let expected = ReplicatorPosition {
         cluster_id: Some(cluster(1)),
         member_id: Some(member(11)),
         first_index: OperationIndex(1),
@@ -163,7 +163,7 @@ fn position_is_the_first_message() {
     };
     let effects = rig.take_others();
     assert!(
-        matches!(effects[..], [Effect::Close(StreamId(1), Refusal::Replaced { node: NODE }),
+        matches!(effects[..], [Effect::Close(ReplicatorStreamId(1), Refusal::Replaced { node: NODE }),
             Effect::Position(s, position)] if s == stream && position == expected),
         "{effects:?}"
     );
@@ -197,7 +197,7 @@ fn other_clusters_and_nodes_are_refused() {
         [_, Effect::Close(_, Refusal::WrongNode { node: 3, ours: NODE })]
     ));
     // The replicator accepts its own node, and a stray node does not disturb that.
-    rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
+    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
     rig.opened_by(cluster(2), member(11), NODE);
     assert!(rig.core.readiness().ready);
     assert_eq!(rig.core.status().connected, Some(NODE));
@@ -239,8 +239,14 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         }
         // A node that is behind does not change the replicator's cluster.
         for (action, cluster) in [
-            (StartAction::WaitUntil(OperationIndex(committed)), cluster(1)),
-            (StartAction::CutTo(OperationIndex(committed)), cluster(2)),
+            (
+                ReplicatorStartAction::WaitUntil(OperationIndex(committed)),
+                cluster(1),
+            ),
+            (
+                ReplicatorStartAction::TruncateTo(OperationIndex(committed)),
+                cluster(2),
+            ),
         ] {
             rig.handle(Event::Received {
                 stream,
@@ -307,7 +313,7 @@ fn new_member_id_is_recorded() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(3)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(3)),
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -332,12 +338,12 @@ fn new_member_id_is_recorded() {
 fn messages_on_a_replaced_stream_are_ignored() {
     let ours = log(&[1, 1, 1]);
     let (mut rig, old) = Rig::holding(&ours[..2], 2);
-    let new = rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
+    let new = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
     rig.feed(old, &ours[2..], 3);
     rig.handle(Event::Received {
         stream: old,
         message: ToReplicator::Start {
-            action: StartAction::CutTo(OperationIndex(0)),
+            action: ReplicatorStartAction::TruncateTo(OperationIndex(0)),
             commit: OperationIndex(0),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -353,12 +359,12 @@ fn messages_on_a_replaced_stream_are_ignored() {
 fn node_that_catches_up_starts_the_stream_again() {
     let ours = log(&[1, 1, 1, 1]);
     let (mut rig, _) = Rig::holding(&ours[..3], 3);
-    let stream = rig.started(StartAction::WaitUntil(OperationIndex(3)), 1);
+    let stream = rig.started(ReplicatorStartAction::WaitUntil(OperationIndex(3)), 1);
     assert_eq!(rig.core.progress().commit_index, OperationIndex(3));
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(4)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(4)),
             commit: OperationIndex(3),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -388,7 +394,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(1)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
             commit: OperationIndex(2),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -420,7 +426,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
 #[test]
 fn log_lines_are_in_order() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.take_others();
     rig.core.handle(Event::Received {
         stream,

@@ -9,14 +9,14 @@ use super::rig::Rig;
 use super::scrubs::{backup, damaged, rot, tick};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
 use super::snapshots::fetch;
-use crate::core::{Event, Operation, Replicator};
+use crate::core::{Event, LogOperation, Replicator};
 
 const MANIFEST: FileName = FileName::named("erasure-manifest");
 
 /// A replicator whose second chunk was replaced by two passes.
 struct ErasedTwice {
     rig: Rig,
-    log: Vec<Operation>,
+    log: Vec<LogOperation>,
     /// The chunk before each pass.
     backups: [Vec<u8>; 2],
 }
@@ -34,7 +34,7 @@ fn erased_twice() -> ErasedTwice {
 }
 
 #[track_caller]
-fn assert_healed(rig: &mut Rig, log: &[Operation]) {
+fn assert_healed(rig: &mut Rig, log: &[LogOperation]) {
     tick(rig, 1);
     tick(rig, 1);
     assert_eq!(damaged(rig), None);

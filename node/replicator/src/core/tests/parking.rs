@@ -12,12 +12,13 @@ use raftlog_executors::{
 };
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::{Cause, CommittedParking};
+use raftlog_replicate_log::{CommittedParkedSet, NotExecutedReason};
 use raftlog_storage::FileName;
 
 use super::rig::{NODE, Rig, follows_at, log};
 use crate::core::{
-    Config, Effect, Event, Leading, Operation, Replicator, StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, LeadershipUpdate, LogOperation, Replicator, ReplicatorStartAction,
+    ReplicatorStreamId, StateSnapshot, ToReplicator,
 };
 
 fn config(execute_on: ExecuteOn) -> Config {
@@ -39,9 +40,9 @@ fn config(execute_on: ExecuteOn) -> Config {
 }
 
 /// A replicator with these committed operations. Nothing is on disk or executed yet.
-fn fed(config: Config, operations: &[Operation]) -> (Rig, StreamId) {
+fn fed(config: Config, operations: &[LogOperation]) -> (Rig, ReplicatorStreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, operations, operations.len() as u64);
     (rig, stream)
 }
@@ -53,7 +54,7 @@ fn report(rig: &mut Rig, changes: impl IntoIterator<Item = Change>) {
     })));
 }
 
-fn parked(operation: &Operation) -> Change {
+fn parked(operation: &LogOperation) -> Change {
     Change::Parked {
         operation: operation.clone(),
         status: ParkedStatus::default(),
@@ -61,7 +62,7 @@ fn parked(operation: &Operation) -> Change {
 }
 
 /// The copies of all parked operations.
-fn copies(rig: &mut Rig) -> Vec<Operation> {
+fn copies(rig: &mut Rig) -> Vec<LogOperation> {
     let listed = rig
         .core
         .parking()
@@ -78,7 +79,7 @@ fn copies(rig: &mut Rig) -> Vec<Operation> {
 }
 
 /// The node passes on a mark, and the indexes that are parked by then; `None` below feature level 3.
-fn mark(rig: &mut Rig, stream: StreamId, leading: (Option<u64>, u64), parked: Option<&[u64]>) {
+fn mark(rig: &mut Rig, stream: ReplicatorStreamId, leading: (Option<u64>, u64), parked: Option<&[u64]>) {
     let set = parked.map(|indexes| {
         let mut set = ParkedSet::default();
         for &index in indexes {
@@ -86,15 +87,20 @@ fn mark(rig: &mut Rig, stream: StreamId, leading: (Option<u64>, u64), parked: Op
         }
         Arc::new(set)
     });
-    let parking = CommittedParking {
+    let parking = CommittedParkedSet {
         set,
-        ..CommittedParking::default()
+        ..CommittedParkedSet::default()
     };
     announce(rig, stream, leading, parking);
 }
 
-fn announce(rig: &mut Rig, stream: StreamId, (leads, mark): (Option<u64>, u64), parking: CommittedParking) {
-    let leading = Leading {
+fn announce(
+    rig: &mut Rig,
+    stream: ReplicatorStreamId,
+    (leads, mark): (Option<u64>, u64),
+    parking: CommittedParkedSet,
+) {
+    let leading = LeadershipUpdate {
         leads: leads.map(Term),
         execute_after: OperationIndex(mark),
     };
@@ -261,7 +267,10 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
         let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
         let position = snapshot.position;
         let size = length as u64;
-        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size }), 4);
+        let stream = rig.started(
+            ReplicatorStartAction::Restore(StateSnapshot { position, size }),
+            4,
+        );
         for offset in 0..length {
             assert!(rig.core.takes_feed());
             let data = state.slice(offset..=offset);
@@ -278,7 +287,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
             continue;
         }
         rig.restart_after_power_failure();
-        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
         // The node has not reached the entry that parks them.
         mark(&mut rig, stream, (None, 1), Some(&[]));
         rig.feed(stream, &operations[4..], 5);
@@ -288,7 +297,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
         assert_eq!(copies(&mut rig), [operations[1].clone(), operations[4].clone()]);
         assert_eq!(
             [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
-            [None, Some(Cause::Parked)]
+            [None, Some(NotExecutedReason::Parked)]
         );
     }
 }
@@ -303,7 +312,7 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
     assert_eq!(rig.core.parking().status().1, Some(Obstacle::FeatureLevel));
     assert_eq!(
         [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
-        [Some(Cause::Unknown), None]
+        [Some(NotExecutedReason::Unknown), None]
     );
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
     mark(&mut rig, stream, (Some(1), 3), Some(&[]));
@@ -322,7 +331,7 @@ fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     rig.restart_after_kill();
 
     // The next leader has not raised the level. Its marks would pass a parked operation, and no other member would know of it.
-    let stream = rig.started(StartAction::CutTo(OperationIndex(1)), 1);
+    let stream = rig.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
     rig.feed(stream, &old[1..], 2);
     mark(&mut rig, stream, (Some(2), 1), None);
     rig.settle();
@@ -377,7 +386,10 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
         },
         ..config(ExecuteOn::EveryNode)
     };
-    for (skips, first) in [(vec![], Cause::Unknown), (vec![1], Cause::Skipped)] {
+    for (skips, first) in [
+        (vec![], NotExecutedReason::Unknown),
+        (vec![1], NotExecutedReason::Skipped),
+    ] {
         let (mut rig, _) = fed(config.clone(), &log(&[1; 2]));
         report(
             &mut rig,
@@ -386,10 +398,10 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
         rig.settle();
         assert_eq!(rig.core.parking().cause(OperationIndex(2)), None);
         rig.restart_after_kill();
-        rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
+        rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
         assert_eq!(
             [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
-            [Some(first), Some(Cause::Unknown)]
+            [Some(first), Some(NotExecutedReason::Unknown)]
         );
     }
 }
@@ -403,13 +415,16 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     mark(&mut rig, stream, (None, 1), None);
     rig.settle();
     rig.restart_after_kill();
-    assert_eq!(rig.core.parking().cause(OperationIndex(1)), Some(Cause::Unknown));
+    assert_eq!(
+        rig.core.parking().cause(OperationIndex(1)),
+        Some(NotExecutedReason::Unknown)
+    );
 
     // The node replays a mark from below level 3.
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(4)), 3);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(4)), 3);
     mark(&mut rig, stream, (None, 2), None);
     rig.settle();
-    assert_eq!(causes(&rig), [Some(Cause::Unknown); 2]);
+    assert_eq!(causes(&rig), [Some(NotExecutedReason::Unknown); 2]);
 
     // The committed set tells what is known.
     mark(&mut rig, stream, (None, 3), Some(&[]));
@@ -419,7 +434,10 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     // It has no states, so the disk does not tell.
     rig.restart_after_kill();
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
-    assert_eq!(rig.core.parking().cause(OperationIndex(3)), Some(Cause::Unknown));
+    assert_eq!(
+        rig.core.parking().cause(OperationIndex(3)),
+        Some(NotExecutedReason::Unknown)
+    );
 }
 
 #[test]
@@ -445,19 +463,35 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     };
     report(&mut rig, [Change::Dropped(dropped), Change::Skipped(skipped)]);
     rig.settle();
-    assert_eq!(shown(&rig), (1, 1, Some(Cause::Parked), Some(Cause::Unknown)));
+    assert_eq!(
+        shown(&rig),
+        (
+            1,
+            1,
+            Some(NotExecutedReason::Parked),
+            Some(NotExecutedReason::Unknown)
+        )
+    );
     assert!(rig.core.parking().is_undecided(skipped));
 
     let Some(Effect::Parking(_, report)) = rig.take_others().pop() else {
         panic!("the node gets the set");
     };
-    let committed = CommittedParking {
+    let committed = CommittedParkedSet {
         set: Some(report.set),
         epoch: report.epoch,
         confirmed: report.version,
     };
     announce(&mut rig, stream, (Some(1), 1), committed);
-    assert_eq!(shown(&rig), (0, 0, Some(Cause::Dropped), Some(Cause::Skipped)));
+    assert_eq!(
+        shown(&rig),
+        (
+            0,
+            0,
+            Some(NotExecutedReason::Dropped),
+            Some(NotExecutedReason::Skipped)
+        )
+    );
     assert!(
         matches!(&rig.take_others()[..], [Effect::Executor(Order::Decided(decided))] if decided.len() == 2)
     );

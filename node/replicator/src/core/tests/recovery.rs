@@ -12,9 +12,9 @@ use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileDisk, FileName, Op, Ou
 use super::rig::{NODE, Rig, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, kept, sealed};
 use super::snapshots::fetch;
-use crate::core::{Effect, Event, Operation, Parent, StartAction, ToReplicator};
+use crate::core::{Effect, Event, LogOperation, Parent, ReplicatorStartAction, ToReplicator};
 
-fn fork_at(operation: &Operation) -> Fork {
+fn fork_at(operation: &LogOperation) -> Fork {
     Fork {
         cluster: cluster(2),
         index: operation.index,
@@ -81,7 +81,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
 
         let stream = rig.opened_by(cluster(2), member(12), NODE);
         let message = ToReplicator::Start {
-            action: StartAction::CutTo(last.index),
+            action: ReplicatorStartAction::TruncateTo(last.index),
             commit: last.index,
             attributes_from: OperationIndex(1),
             snapshot_follows: false,

@@ -5,7 +5,8 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, Rig, log};
 use crate::core::{
-    Config, Effect, Event, FetchId, ReadIndexError, ReadIndexId, Refusal, StartAction, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, ReadIndexError, ReadIndexId, Refusal, ReplicatorStartAction,
+    ReplicatorStreamId, ToReplicator,
 };
 
 fn fetched(rig: &mut Rig, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
@@ -43,7 +44,7 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
             },
             1,
         );
-        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.feed(stream, &log(&[1; 6]), 4);
         rig.settle();
         for (from, to, bytes_max, expected) in [
@@ -77,7 +78,7 @@ fn number_of_reads_from_disk_is_limited() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1]), 1);
     rig.settle();
     rig.take_others();
@@ -109,7 +110,7 @@ fn answers(rig: &mut Rig) -> Vec<(u64, Result<u64, ReadIndexError>)> {
     rig.take_others().into_iter().filter_map(answer).collect()
 }
 
-fn asked(rig: &mut Rig, id: u64) -> Option<StreamId> {
+fn asked(rig: &mut Rig, id: u64) -> Option<ReplicatorStreamId> {
     rig.handle(Event::ReadIndex { id: ReadIndexId(id) });
     rig.others.iter().find_map(|effect| match effect {
         Effect::AskReadIndex(stream, ReadIndexId(asked)) if *asked == id => Some(*stream),
@@ -127,7 +128,7 @@ fn reads_wait_until_their_index_is_committed() {
     for (id, index) in [(1, Some(2)), (2, Some(5)), (3, None), (9, Some(1))] {
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::ReadAnswer {
+            message: ToReplicator::ReadIndexResponse {
                 id,
                 index: index.map(OperationIndex),
             },
@@ -136,7 +137,7 @@ fn reads_wait_until_their_index_is_committed() {
     // A second answer is ignored.
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::ReadAnswer {
+        message: ToReplicator::ReadIndexResponse {
             id: 2,
             index: Some(OperationIndex(1)),
         },
@@ -159,12 +160,12 @@ fn reads_wait_until_their_index_is_committed() {
 #[test]
 fn read_index_from_another_stream_is_ignored() {
     let (mut rig, old) = Rig::holding(&log(&[1]), 1);
-    let new = rig.started(StartAction::ResumeFrom(OperationIndex(2)), 1);
+    let new = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(2)), 1);
     asked(&mut rig, 1);
     rig.take_others();
     rig.handle(Event::Received {
         stream: old,
-        message: ToReplicator::ReadAnswer {
+        message: ToReplicator::ReadIndexResponse {
             id: 1,
             index: Some(OperationIndex(0)),
         },
@@ -172,7 +173,7 @@ fn read_index_from_another_stream_is_ignored() {
     assert_eq!(answers(&mut rig), []);
     rig.handle(Event::Received {
         stream: new,
-        message: ToReplicator::ReadAnswer {
+        message: ToReplicator::ReadIndexResponse {
             id: 1,
             index: Some(OperationIndex(0)),
         },
@@ -191,7 +192,7 @@ fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     assert!(asked(&mut rig, 1).is_some() && asked(&mut rig, 2).is_some());
     assert!(asked(&mut rig, 3).is_none());
     assert!(matches!(
@@ -202,7 +203,7 @@ fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
     assert!(asked(&mut rig, 4).is_some());
 }
 
-fn queried(rig: &mut Rig, stream: StreamId, id: u64) -> Option<(StreamId, u64, u64)> {
+fn queried(rig: &mut Rig, stream: ReplicatorStreamId, id: u64) -> Option<(ReplicatorStreamId, u64, u64)> {
     rig.take_others();
     let query = "last".into();
     rig.handle(Event::Received {
@@ -220,7 +221,7 @@ fn queried(rig: &mut Rig, stream: StreamId, id: u64) -> Option<(StreamId, u64, u
 #[test]
 fn queries_see_executed_operations() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     assert_eq!(queried(&mut rig, stream, 1), Some((stream, 1, 0)));
     rig.feed(stream, &log(&[1; 5]), 4);
     assert_eq!(queried(&mut rig, stream, 2), Some((stream, 2, 0)));

@@ -7,7 +7,7 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, Rig, follows, log};
 use super::snapshots::{fetch, filled, long_log};
-use crate::core::{Config, Event, OperationPosition, StartAction, ToReplicator};
+use crate::core::{Config, Event, OperationPosition, ReplicatorStartAction, ToReplicator};
 
 /// Number of operations that fit into a segment.
 const PER_SEGMENT: u64 = 34;
@@ -133,7 +133,7 @@ fn volume_size_limits_the_log() {
         ),
     ] {
         let mut rig = Rig::with(config(retention), 1);
-        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         let mut previous = OperationPosition::default();
         let mut most = 0;
         for _ in 0..600 {
@@ -231,7 +231,7 @@ fn old_operations_are_dropped_without_new_operations() {
         tick(&mut rig, 20_000);
         if let Some(power_failure) = restart {
             rig.restart(power_failure);
-            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(151)), 150);
+            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::SnapshotKept {
@@ -272,7 +272,7 @@ fn new_age_limit_starts_with_the_current_log() {
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
             rig.restart_after_power_failure();
-            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(151)), 150);
+            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::SnapshotKept {

@@ -16,8 +16,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 
 use crate::core::{
-    Config, Effect, Event, Hello, Operation, OperationPosition, Parent, Progress, Replicator, StartAction,
-    StreamId, ToReplicator,
+    Config, Effect, Event, LogOperation, NodeHandshake, OperationPosition, Parent, Replicator,
+    ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
 };
 
 pub(super) const NODE: u32 = 1;
@@ -31,11 +31,11 @@ pub(super) fn member(raw: u64) -> MemberId {
 }
 
 /// The operation that follows `previous` in a log.
-pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<Bytes>) -> Operation {
+pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<Bytes>) -> LogOperation {
     let index = previous.index + 1;
     let data = data.into();
     let running_hash = running_hash(previous.running_hash, index, Term(term), &data);
-    Operation {
+    LogOperation {
         index,
         term: Term(term),
         running_hash,
@@ -46,12 +46,12 @@ pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<By
 }
 
 /// A log with one operation for each term given.
-pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
-    let mut operations: Vec<Operation> = Vec::new();
+pub(super) fn log(terms: &[u64]) -> Vec<LogOperation> {
+    let mut operations: Vec<LogOperation> = Vec::new();
     for term in terms {
         let previous = operations
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         operations.push(follows(
             previous,
             *term,
@@ -62,7 +62,7 @@ pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
 }
 
 /// The operation that follows `previous`, with attributes. It ends its submission.
-pub(super) fn follows_at(previous: OperationPosition, time: u64, data: impl Into<Bytes>) -> Operation {
+pub(super) fn follows_at(previous: OperationPosition, time: u64, data: impl Into<Bytes>) -> LogOperation {
     let continues = false;
     follows_in_submission(previous, time, continues, data)
 }
@@ -73,7 +73,7 @@ pub(super) fn follows_in_submission(
     time: u64,
     continues: bool,
     data: impl Into<Bytes>,
-) -> Operation {
+) -> LogOperation {
     let mut attributes = Attributes {
         envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
         time: UnixMicros(time),
@@ -82,7 +82,7 @@ pub(super) fn follows_in_submission(
         hash: 0,
     };
     attributes.hash = attributes.expected_hash(previous.attributes_hash);
-    Operation {
+    LogOperation {
         attributes: Some(attributes),
         ..follows(previous, 1, data)
     }
@@ -100,7 +100,7 @@ pub(super) struct Rig {
     compressions: VecDeque<raftlog_history::Compression>,
     search: Option<raftlog_history::Search>,
     /// Runs that the executor has not executed.
-    pub(super) runs: VecDeque<Vec<Operation>>,
+    pub(super) runs: VecDeque<Vec<LogOperation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.
     given: u64,
     pub(super) given_at_copy: Option<u64>,
@@ -115,7 +115,7 @@ pub(super) struct Rig {
     /// Other effects since they were last taken, in order.
     pub(super) others: Vec<Effect>,
     /// The last progress that was sent to the node.
-    pub(super) progress: Progress,
+    pub(super) progress: ReplicatorProgress,
     streams: u64,
 }
 
@@ -153,7 +153,7 @@ impl Rig {
             printed: Vec::new(),
             wake: false,
             others: Vec::new(),
-            progress: Progress::default(),
+            progress: ReplicatorProgress::default(),
             streams: 0,
         };
         rig.collect();
@@ -162,9 +162,9 @@ impl Rig {
 
     /// A replicator with these operations, of which `commit` are committed and executed, all on disk, and the
     /// stream of its node.
-    pub(super) fn holding(operations: &[Operation], commit: u64) -> (Self, StreamId) {
+    pub(super) fn holding(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
         let mut rig = Self::new();
-        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.feed(stream, operations, commit);
         rig.settle();
         rig.others.clear();
@@ -295,17 +295,22 @@ impl Rig {
         while self.disk_step() || self.release_step() || self.execute_step() || self.wake_step() {}
     }
 
-    pub(super) fn next_stream(&mut self) -> StreamId {
+    pub(super) fn next_stream(&mut self) -> ReplicatorStreamId {
         self.streams += 1;
-        StreamId(self.streams)
+        ReplicatorStreamId(self.streams)
     }
 
     /// Node 1, member 11 of cluster 1, opens a stream.
-    pub(super) fn opened(&mut self) -> StreamId {
+    pub(super) fn opened(&mut self) -> ReplicatorStreamId {
         self.opened_by(cluster(1), member(11), NODE)
     }
 
-    pub(super) fn opened_by(&mut self, cluster: ClusterId, member: MemberId, node: u32) -> StreamId {
+    pub(super) fn opened_by(
+        &mut self,
+        cluster: ClusterId,
+        member: MemberId,
+        node: u32,
+    ) -> ReplicatorStreamId {
         self.opened_with(cluster, member, node, None)
     }
 
@@ -315,9 +320,9 @@ impl Rig {
         member: MemberId,
         node: u32,
         parent: Option<Parent>,
-    ) -> StreamId {
+    ) -> ReplicatorStreamId {
         let stream = self.next_stream();
-        let hello = Hello {
+        let hello = NodeHandshake {
             cluster_id: cluster,
             member_id: member,
             node,
@@ -329,7 +334,7 @@ impl Rig {
     }
 
     /// Opens a stream and sends `Start`.
-    pub(super) fn started(&mut self, action: StartAction, commit: u64) -> StreamId {
+    pub(super) fn started(&mut self, action: ReplicatorStartAction, commit: u64) -> ReplicatorStreamId {
         let stream = self.opened();
         self.handle(Event::Received {
             stream,
@@ -343,7 +348,7 @@ impl Rig {
         stream
     }
 
-    pub(super) fn feed(&mut self, stream: StreamId, operations: &[Operation], commit: u64) {
+    pub(super) fn feed(&mut self, stream: ReplicatorStreamId, operations: &[LogOperation], commit: u64) {
         self.handle(Event::Received {
             stream,
             message: ToReplicator::Feed {

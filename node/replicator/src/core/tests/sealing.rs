@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use raftlog_history::{FetchError, LogConfig};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{CopiedOperations, KeptHistory};
+use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_storage::{Disk as _, DiskErrorKind, FileName, Op};
 use rand::RngExt as _;
 
@@ -12,8 +12,8 @@ use super::rig::{NODE, Rig, fatal, follows_at};
 use super::scrubs::tick;
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{
-    Config, Effect, Event, FetchId, Operation, OperationPosition, Replicator, StartAction, StreamId,
-    ToReplicator,
+    Config, Effect, Event, FetchId, LogOperation, OperationPosition, Replicator, ReplicatorStartAction,
+    ReplicatorStreamId, ToReplicator,
 };
 
 const NODE_RETAINS: ToReplicator = ToReplicator::SealHistory { retain_all: true };
@@ -33,7 +33,7 @@ fn config(chunk_operations: u64) -> Config {
     }
 }
 
-pub(super) fn events(word: &str, count: u64) -> Vec<Operation> {
+pub(super) fn events(word: &str, count: u64) -> Vec<LogOperation> {
     let mut previous = OperationPosition::default();
     let next = |number| {
         let operation = follows_at(previous, number, format!("{word} {number}"));
@@ -43,14 +43,17 @@ pub(super) fn events(word: &str, count: u64) -> Vec<Operation> {
     (1..=count).map(next).collect()
 }
 
-fn connect(rig: &mut Rig, message: ToReplicator) -> StreamId {
-    let stream = rig.started(StartAction::CutTo(rig.core.status().commit.index), 0);
+fn connect(rig: &mut Rig, message: ToReplicator) -> ReplicatorStreamId {
+    let stream = rig.started(
+        ReplicatorStartAction::TruncateTo(rig.core.status().commit.index),
+        0,
+    );
     rig.handle(Event::Received { stream, message });
     stream
 }
 
 /// A replicator with chunks of ten operations. The seed decides the ID of its directory.
-pub(super) fn sealed(log: &[Operation], seed: u64) -> Rig {
+pub(super) fn sealed(log: &[LogOperation], seed: u64) -> Rig {
     let mut rig = Rig::with(config(10), seed);
     let stream = connect(&mut rig, NODE_RETAINS);
     for ten in log.chunks(10) {
@@ -60,7 +63,7 @@ pub(super) fn sealed(log: &[Operation], seed: u64) -> Rig {
     rig
 }
 
-pub(super) fn kept(rig: &Rig) -> KeptHistory {
+pub(super) fn kept(rig: &Rig) -> RetainedHistory {
     rig.core.progress().history.unwrap_or_default()
 }
 
@@ -78,7 +81,7 @@ pub(super) fn put(rig: &mut Rig, file: FileName, content: &[u8]) {
 }
 
 #[track_caller]
-pub(super) fn assert_readable(rig: &mut Rig, log: &[Operation]) {
+pub(super) fn assert_readable(rig: &mut Rig, log: &[LogOperation]) {
     for operation in log {
         assert!(
             fetch(rig, operation.index.0) == Ok(vec![operation.clone()]),
@@ -277,7 +280,7 @@ fn whole_chunks_are_dropped_only_once_neither_process_retains_all() {
 fn a_copy_may_begin_after_the_first_operation() {
     let log = events("order", 30);
     let mut rig = sealed(&[], 1);
-    let stream = rig.started(StartAction::BeginAfter(log[9].position()), 30);
+    let stream = rig.started(ReplicatorStartAction::BeginAfter(log[9].position()), 30);
     rig.settle();
     rig.feed(stream, &log[10..], 30);
     rig.settle();

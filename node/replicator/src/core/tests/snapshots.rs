@@ -7,8 +7,8 @@ use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, FetchId, Notice, Operation, OperationPosition, Readiness, Refusal, Snapshot,
-    StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, LogOperation, Notice, OperationPosition, Readiness, Refusal,
+    ReplicatorStartAction, ReplicatorStreamId, Snapshot, StateSnapshot, ToReplicator,
 };
 
 /// The state of the executor `log`.
@@ -21,14 +21,14 @@ const POSITION_8: OperationPosition = OperationPosition {
     attributes_hash: 0,
 };
 
-fn restore(position: OperationPosition) -> StartAction {
-    StartAction::Restore(StateSnapshot {
+fn restore(position: OperationPosition) -> ReplicatorStartAction {
+    ReplicatorStartAction::Restore(StateSnapshot {
         position,
         size: STATE.len() as u64,
     })
 }
 
-fn chunk(rig: &mut Rig, stream: StreamId, offset: u64, data: &'static [u8]) {
+fn chunk(rig: &mut Rig, stream: ReplicatorStreamId, offset: u64, data: &'static [u8]) {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Restore {
@@ -65,12 +65,12 @@ fn indexes(rig: &Rig) -> (u64, u64, u64, u64) {
 }
 
 /// Operations of 60,000 bytes, of which a segment holds 34.
-pub(super) fn long_log(operations: u64) -> Vec<Operation> {
-    let mut log: Vec<Operation> = Vec::new();
+pub(super) fn long_log(operations: u64) -> Vec<LogOperation> {
+    let mut log: Vec<LogOperation> = Vec::new();
     for _ in 0..operations {
         let previous = log
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
@@ -89,9 +89,9 @@ fn small() -> Config {
 }
 
 /// A replicator with this log, committed, executed and on disk.
-pub(super) fn filled(config: Config, log: &[Operation]) -> (Rig, StreamId) {
+pub(super) fn filled(config: Config, log: &[LogOperation]) -> (Rig, ReplicatorStreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     for operation in log {
         rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         rig.settle();
@@ -100,7 +100,7 @@ pub(super) fn filled(config: Config, log: &[Operation]) -> (Rig, StreamId) {
     (rig, stream)
 }
 
-pub(super) fn fetch(rig: &mut Rig, from: u64) -> Result<Vec<Operation>, FetchError> {
+pub(super) fn fetch(rig: &mut Rig, from: u64) -> Result<Vec<LogOperation>, FetchError> {
     rig.take_others();
     rig.handle(Event::Fetch {
         id: FetchId(1),
@@ -120,7 +120,7 @@ pub(super) fn fetch(rig: &mut Rig, from: u64) -> Result<Vec<Operation>, FetchErr
 fn snapshots_contain_durably_executed_operations() {
     let mut rig = Rig::new();
     let ours = log(&[1, 1, 2]);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::TakeSnapshot { id: 3 },
@@ -153,7 +153,7 @@ fn snapshots_contain_durably_executed_operations() {
     });
     assert_eq!(snapshots(&mut rig), [Snapshot { id: 5, ..expected }]);
     rig.handle(Event::Received {
-        stream: StreamId(99),
+        stream: ReplicatorStreamId(99),
         message: ToReplicator::TakeSnapshot { id: 6 },
     });
     rig.settle();
@@ -237,14 +237,14 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
         (OperationIndex(0), POSITION_8, POSITION_8, POSITION_8)
     );
     assert_eq!(rig.core.status().compacted_through, OperationIndex(8));
-    rig.started(StartAction::ResumeFrom(OperationIndex(9)), 8);
+    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(9)), 8);
     assert!(rig.core.readiness().ready);
 }
 
 #[test]
 fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 20);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 20);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     let stream = rig.started(restore(POSITION_8), 20);
     chunk(&mut rig, stream, 0, &STATE[..1]);
@@ -263,7 +263,7 @@ fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
 fn snapshot_waits_until_the_executor_has_finished() {
     let ours = log(&[1, 1, 1]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 3);
     let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
@@ -308,7 +308,7 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     chunk(&mut rig, stream, 0, STATE);
     rig.take_others();
     let stream = rig.opened();
-    let positions = |rig: &mut Rig| -> Vec<(StreamId, u64)> {
+    let positions = |rig: &mut Rig| -> Vec<(ReplicatorStreamId, u64)> {
         let told = |effect| match effect {
             Effect::Position(stream, position) => Some((stream, position.last.index.0)),
             _ => None,
@@ -333,25 +333,25 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
 fn invalid_snapshots_are_refused_and_change_nothing() {
     type Chunks = &'static [(u64, &'static [u8])];
     let size = |size| {
-        StartAction::Restore(StateSnapshot {
+        ReplicatorStartAction::Restore(StateSnapshot {
             position: POSITION_8,
             size,
         })
     };
     let at = |index| {
-        StartAction::Restore(StateSnapshot {
+        ReplicatorStartAction::Restore(StateSnapshot {
             position: OperationPosition { index, ..POSITION_8 },
             size: 2,
         })
     };
-    let cases: [(&str, StartAction, Chunks); 13] = [
+    let cases: [(&str, ReplicatorStartAction, Chunks); 13] = [
         ("it is committed", at(OperationIndex(3)), &[]),
         ("it is below", at(OperationIndex(0)), &[]),
         ("it is too large", size(3), &[(0, STATE)]),
         ("it is far too large", size(u64::MAX), &[(0, STATE)]),
         (
             "it was not announced",
-            StartAction::ResumeFrom(OperationIndex(6)),
+            ReplicatorStartAction::ResumeFrom(OperationIndex(6)),
             &[(0, STATE)],
         ),
         ("a gap", size(3), &[(0, &[1]), (2, &[1])]),
@@ -381,7 +381,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
             ((5, 3, 3, 3), None),
             "{name}"
         );
-        rig.started(StartAction::ResumeFrom(OperationIndex(6)), 3);
+        rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(6)), 3);
         assert_eq!(refused(&mut rig), None, "{name}: the node is welcome again");
     }
 }
@@ -394,7 +394,7 @@ fn start_during_a_restore_is_refused() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(OperationIndex(1)),
+            action: ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
             commit: OperationIndex(0),
             attributes_from: OperationIndex(0),
             snapshot_follows: false,
@@ -458,7 +458,7 @@ fn compaction_drops_only_whole_unneeded_segments() {
 fn compaction_keeps_unexecuted_operations() {
     let ours = long_log(120);
     let mut rig = Rig::with(small(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::SnapshotKept {
@@ -478,7 +478,7 @@ fn compaction_keeps_unexecuted_operations() {
 #[test]
 fn disk_usage_is_limited_under_constant_load() {
     let mut rig = Rig::with(small(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     let mut most = 0;
     for round in 0..2_000_u64 {
@@ -619,7 +619,7 @@ struct Life {
 }
 
 impl Life {
-    fn go(&mut self, log: &[Operation], step: &Step) {
+    fn go(&mut self, log: &[LogOperation], step: &Step) {
         match step {
             Step::Restart => self.die(),
             Step::Kept(index) => {
@@ -657,7 +657,7 @@ impl Life {
 
     /// Opens a stream of a node whose log begins after `base`, and restores a snapshot from there if
     /// necessary.
-    fn stream(&mut self, log: &[Operation], base: usize) -> StreamId {
+    fn stream(&mut self, log: &[LogOperation], base: usize) -> ReplicatorStreamId {
         loop {
             let stream = self.rig.opened();
             let last = self.rig.core.position().last.index;
@@ -665,7 +665,7 @@ impl Life {
             let action = if last < OperationIndex(base as u64) {
                 restore(log[base - 1].position())
             } else {
-                StartAction::ResumeFrom(last + 1)
+                ReplicatorStartAction::ResumeFrom(last + 1)
             };
             self.rig.handle(Event::Received {
                 stream,

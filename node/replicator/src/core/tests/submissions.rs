@@ -7,16 +7,17 @@ use raftlog_replicate_log::CopiedOperations;
 
 use super::rig::{NODE, Rig, cluster, follows_in_submission};
 use crate::core::{
-    Config, Effect, Event, Leading, Operation, OperationPosition, StartAction, StreamId, ToReplicator,
+    Config, Effect, Event, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorStartAction,
+    ReplicatorStreamId, ToReplicator,
 };
 
 /// Submissions with these numbers of operations.
-fn submissions(counts: &[usize], bytes: usize) -> Vec<Operation> {
-    let mut log: Vec<Operation> = Vec::new();
+fn submissions(counts: &[usize], bytes: usize) -> Vec<LogOperation> {
+    let mut log: Vec<LogOperation> = Vec::new();
     for left in counts.iter().flat_map(|count| (0..*count).rev()) {
         let previous = log
             .last()
-            .map_or(OperationPosition::default(), Operation::position);
+            .map_or(OperationPosition::default(), LogOperation::position);
         log.push(follows_in_submission(previous, 1, left > 0, vec![7; bytes]));
     }
     log
@@ -43,14 +44,14 @@ fn write(rig: &mut Rig) {
     while rig.disk_step() || rig.wake_step() {}
 }
 
-fn tell(rig: &mut Rig, stream: StreamId, message: ToReplicator) {
+fn tell(rig: &mut Rig, stream: ReplicatorStreamId, message: ToReplicator) {
     rig.handle(Event::Received { stream, message });
     write(rig);
 }
 
-fn fed(config: Config, log: &[Operation]) -> (Rig, StreamId) {
+fn fed(config: Config, log: &[LogOperation]) -> (Rig, ReplicatorStreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     for operation in log {
         rig.feed(stream, std::slice::from_ref(operation), 0);
         write(&mut rig);
@@ -101,7 +102,7 @@ fn an_executor_without_state_rounds_down_from_memory_and_from_disk() {
 fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
     let ours = submissions(&[3, 100, 2], 10);
     let mut rig = Rig::with(config(ExecutorKind::Log, 0), 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 104);
     write(&mut rig);
     assert_eq!(rig.core.status().executed.index, OperationIndex(0));
@@ -110,7 +111,7 @@ fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
     assert_eq!(rig.core.status().executed, ours[103].position());
     assert!(rig.runs.is_empty());
     write(&mut rig);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(106)), 104);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(106)), 104);
     tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
     assert_eq!(snapshot(&mut rig), Some(ours[102].position()));
 }
@@ -126,7 +127,7 @@ fn a_mark_inside_a_submission_is_rounded_down() {
         ..config(ExecutorKind::Http, 0)
     };
     let (mut rig, stream) = fed(config, &ours);
-    let leading = Leading {
+    let leading = LeadershipUpdate {
         leads: None,
         execute_after: OperationIndex(40),
     };
@@ -147,7 +148,7 @@ fn a_base_inside_a_submission_is_no_position_for_a_snapshot() {
     assert!((33..=40).contains(&base.0), "{base}");
 
     rig.restart_after_power_failure();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(51)), 50);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(51)), 50);
     tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
     assert_eq!(snapshot(&mut rig), None);
     execute_through(&mut rig, 49);
@@ -216,7 +217,7 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
 fn a_copy_commits_only_whole_submissions_until_its_end() {
     let ours = submissions(&[3, 10, 5], 10);
     let mut rig = Rig::with(config(ExecutorKind::None, 0), 1);
-    let stream = rig.started(StartAction::CutTo(OperationIndex(0)), 18);
+    let stream = rig.started(ReplicatorStartAction::TruncateTo(OperationIndex(0)), 18);
     for (range, more_follow, commit) in [
         (0..5, true, 3),
         (5..9, true, 3),

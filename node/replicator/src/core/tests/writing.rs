@@ -5,12 +5,14 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, Rig, fatal, follows, log};
-use crate::core::{Config, Effect, Event, Notice, Operation, OperationPosition, Refusal, StartAction};
+use crate::core::{
+    Config, Effect, Event, LogOperation, Notice, OperationPosition, Refusal, ReplicatorStartAction,
+};
 
 #[test]
 fn execution_and_progress_do_not_wait_for_the_disk() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     let before = rig.disk.fsyncs();
     rig.feed(stream, &log(&[1, 1, 1]), 3);
@@ -47,7 +49,7 @@ fn large_amounts_are_written_without_delay() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.feed(
         stream,
@@ -61,7 +63,7 @@ fn large_amounts_are_written_without_delay() {
 #[test]
 fn executed_index_on_disk_is_never_ahead_of_the_executor() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     while rig.disk_step() || rig.wake_step() {}
     assert_eq!(rig.core.status().persisted, OperationIndex(3));
@@ -82,7 +84,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.disk.limit_to(rig.disk.used_bytes());
     let mut previous = OperationPosition::default();
@@ -119,7 +121,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
 #[test]
 fn a_failed_write_is_fatal() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.feed(stream, &log(&[1]), 1);
     rig.disk.fail_next(DiskErrorKind::Failed);
@@ -131,7 +133,7 @@ fn a_failed_write_is_fatal() {
 fn shutdown_writes_the_whole_state() {
     let ours = log(&[1, 1, 1]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 2);
     rig.take_others();
     rig.handle(Event::Stop);
@@ -165,7 +167,7 @@ fn replaced_operations_stay_replaced_after_a_restart() {
     // The replacement arrives at each point while the old operations are written.
     for steps in 0..4 {
         let mut rig = Rig::new();
-        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.settle();
         rig.feed(stream, &ours, 2);
         for _ in 0..steps {
@@ -215,10 +217,10 @@ fn operations_stay_in_memory_until_they_are_on_disk() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
     let ours = log(&[1, 1, 1]);
     rig.feed(stream, &ours, 0);
-    let weight: usize = ours.iter().map(Operation::weight).sum();
+    let weight: usize = ours.iter().map(LogOperation::weight).sum();
     assert_eq!(rig.core.status().cached_bytes, weight);
     assert_eq!(rig.core.status().unpersisted_bytes, weight);
     rig.settle();

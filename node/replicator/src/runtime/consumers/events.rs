@@ -4,7 +4,7 @@
 
 use raftlog_consumers::{Call, CallId, Refusal, Response};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
-use raftlog_replicate_log::{Checkpoint, ConsumersControl, Progress};
+use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 pub(super) type EventSender = mpsc::UnboundedSender<Event>;
@@ -30,8 +30,8 @@ pub(super) enum Event {
 #[derive(Debug)]
 pub(super) struct NodeStream {
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
-    pub(super) checkpoint: watch::Sender<Option<Checkpoint>>,
-    pub(super) progress: watch::Sender<Progress>,
+    pub(super) checkpoint: watch::Sender<Option<EpochCheckpoint>>,
+    pub(super) progress: watch::Sender<ReplicatorProgress>,
 }
 
 /// The task's end of a call that waits for its reply.

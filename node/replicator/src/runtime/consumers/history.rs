@@ -15,7 +15,7 @@ use raftlog_history::subjects::Filter;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, HistoryQuestion, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
 
@@ -80,11 +80,11 @@ impl Collector for Selected<'_> {
         self.bytes_left
     }
 
-    fn fits(&self, _: &Operation) -> bool {
+    fn fits(&self, _: &LogOperation) -> bool {
         self.bytes_left > 0
     }
 
-    fn push(&mut self, operation: Operation) {
+    fn push(&mut self, operation: LogOperation) {
         if !operation.is_erased && self.selection.matches(operation.subject()) {
             let mut operation = logged(operation);
             // A copy, because the data are a slice of a whole message or block.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use raftlog_history::reader::OperationReader;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ConsumersControl, StreamId};
+use raftlog_replicate_log::{ConsumersControl, ReplicatorStreamId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -67,7 +67,7 @@ pub(super) struct Link {
     events: EventSender,
     /// Has [`CONTROLS_MAX`] permits.
     controls: Arc<Semaphore>,
-    stream: Option<StreamId>,
+    stream: Option<ReplicatorStreamId>,
     /// The last operation of the latest snapshot.
     snapshot: watch::Sender<OperationIndex>,
 }
@@ -131,7 +131,7 @@ impl ConsumerRuntime {
 
 impl Link {
     /// Notes which stream of the node is the current one. Any change of the stream ends the epoch.
-    pub(super) fn follow(&mut self, current: Option<(StreamId, &ToNode)>) {
+    pub(super) fn follow(&mut self, current: Option<(ReplicatorStreamId, &ToNode)>) {
         let stream = current.map(|(stream, _)| stream);
         if self.stream != stream {
             self.stream = stream;
@@ -151,7 +151,7 @@ impl Link {
 
     /// Passes on a message of the current stream, and ignores those of others. Returns false if too many messages wait. The caller then has
     /// to end the stream.
-    pub(super) fn pass(&self, stream: StreamId, control: ConsumersControl) -> bool {
+    pub(super) fn pass(&self, stream: ReplicatorStreamId, control: ConsumersControl) -> bool {
         if self.stream != Some(stream) {
             return true;
         }

@@ -12,7 +12,7 @@ use raftlog_consumers::{
 use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ConsumersControl, Progress};
+use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
 use raftlog_time::Time;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -253,7 +253,7 @@ impl Task {
             // there has been no report yet.
             stream
                 .progress
-                .send_if_modified(|progress| *progress != Progress::default());
+                .send_if_modified(|progress| *progress != ReplicatorProgress::default());
         }
     }
 }

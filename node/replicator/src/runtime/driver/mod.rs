@@ -20,7 +20,7 @@ use raftlog_executors::{Core as _, Executor, Query};
 use raftlog_history::{Fork, LogNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
+use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
 use raftlog_storage::retain_all::Warning;
 use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
@@ -36,7 +36,9 @@ use super::grpc::wire;
 use super::handle::{Fetched, FromNode, Inbox, Request, ToNode};
 use super::telemetry::metrics::Metrics;
 use super::telemetry::story::{CommitLine, ReplicateLogLine};
-use crate::core::{self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, StreamId};
+use crate::core::{
+    self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, ReplicatorStreamId,
+};
 use age_clock::{AgeClock, next_tick};
 pub(super) use background::Background;
 
@@ -74,9 +76,9 @@ pub(super) struct Driver {
     metrics: Metrics,
     node: u32,
     data_dir: PathBuf,
-    streams: BTreeMap<StreamId, ToNode>,
+    streams: BTreeMap<ReplicatorStreamId, ToNode>,
     /// The latest progress, until it is sent.
-    progress: Option<(StreamId, Progress)>,
+    progress: Option<(ReplicatorStreamId, ReplicatorProgress)>,
     fetches: BTreeMap<FetchId, oneshot::Sender<Fetched>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
     /// The calls that wait for a listing of the chunks.
@@ -242,7 +244,7 @@ impl Driver {
         }
     }
 
-    fn refuse(&mut self, stream: StreamId, why: &str) {
+    fn refuse(&mut self, stream: ReplicatorStreamId, why: &str) {
         self.core.handle(Event::NodeClosed { stream });
         self.end_stream(stream, wire::invalid(why));
     }
@@ -461,7 +463,7 @@ impl Driver {
             Effect::AskReadIndex(stream, id) => {
                 if !self.send_to_node(stream, FromReplicator::ReadIndex { id: id.0 }) {
                     // The request was not sent, so the read fails as it would if the node knew no leader.
-                    let message = ToReplicator::ReadAnswer {
+                    let message = ToReplicator::ReadIndexResponse {
                         id: id.0,
                         index: None,
                     };
@@ -531,7 +533,13 @@ impl Driver {
     }
 
     /// Passes a query to the executor, if there is room for the answer.
-    fn ask_executor(&mut self, stream: StreamId, id: u64, executed: OperationPosition, text: Bytes) {
+    fn ask_executor(
+        &mut self,
+        stream: ReplicatorStreamId,
+        id: u64,
+        executed: OperationPosition,
+        text: Bytes,
+    ) {
         let Some(to_node) = self.streams.get(&stream) else {
             return;
         };
@@ -546,7 +554,7 @@ impl Driver {
         });
     }
 
-    fn end_stream(&mut self, stream: StreamId, why: tonic::Status) {
+    fn end_stream(&mut self, stream: ReplicatorStreamId, why: tonic::Status) {
         if let Some(to_node) = self.streams.remove(&stream) {
             // The queue is only full if the node does not read.
             let _ = to_node.messages.try_send(Err(why));
@@ -562,7 +570,7 @@ impl Driver {
     }
 
     /// Sends a message to a node. Returns whether there was room for it.
-    fn send_to_node(&self, stream: StreamId, message: FromReplicator) -> bool {
+    fn send_to_node(&self, stream: ReplicatorStreamId, message: FromReplicator) -> bool {
         self.streams
             .get(&stream)
             .is_some_and(|to_node| to_node.messages.try_send(Ok(message.encode())).is_ok())

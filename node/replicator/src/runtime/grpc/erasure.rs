@@ -7,7 +7,7 @@ use raftlog_history::AuditStatus;
 use raftlog_history::committed::{CommittedLog, ReadError};
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
 use tonic::Status;
@@ -18,7 +18,8 @@ use crate::runtime::handle::Request;
 
 /// The range of a new erasure. The node limits the time.
 pub(super) async fn range(request: &v1::EraseRequest, shared: &Shared) -> Result<v1::HistoryPart, Status> {
-    let mut erasure = Erasure::requested(request).map_err(|why| wire::invalid(&why.to_string()))?;
+    let mut erasure =
+        ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
     shared
         .reader
@@ -58,7 +59,7 @@ pub(super) async fn progress(
         index => OperationIndex(index),
     };
     let is_erasure = match CommittedLog::look_up(&shared.handle, index).await {
-        Ok(operation) => operation.is_some_and(|operation| Erasure::of(&operation).is_some()),
+        Ok(operation) => operation.is_some_and(|operation| ErasureSelection::of(&operation).is_some()),
         Err(ReadError::Dropped { .. } | ReadError::Damaged(_)) => index <= last,
         Err(error) => return Err(error.into()),
     };

@@ -13,7 +13,7 @@ use raftlog_history::subjects::{Limits, SubjectIndex};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
 use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -31,7 +31,7 @@ use crate::runtime::handle::{self, Handle, Inbox};
 
 /// A replicator without contact with a leader. A list of committed operations stands for its core.
 struct Process {
-    log: Arc<Mutex<Vec<Operation>>>,
+    log: Arc<Mutex<Vec<LogOperation>>>,
     inbox: Inbox,
     handle: Handle,
     index: SubjectIndex,
@@ -48,8 +48,8 @@ impl Process {
     }
 }
 
-fn operation(index: u64, subject: &str) -> Operation {
-    Operation {
+fn operation(index: u64, subject: &str) -> LogOperation {
+    LogOperation {
         index: OperationIndex(index),
         term: Term(1),
         running_hash: index,
@@ -64,7 +64,7 @@ fn operation(index: u64, subject: &str) -> Operation {
 }
 
 /// Runs a process that starts with `log`, and takes `delay` for each read of about 40 operations.
-fn live(log: Vec<Operation>, delay: Duration, test: impl AsyncFnOnce(&Process)) {
+fn live(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&Process)) {
     let directory = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -76,7 +76,7 @@ fn live(log: Vec<Operation>, delay: Duration, test: impl AsyncFnOnce(&Process)) 
             &mut ChaCha8Rng::seed_from_u64(0),
         );
         let mut status = core.unwrap().status();
-        status.last = log.last().map(Operation::position).unwrap_or_default();
+        status.last = log.last().map(LogOperation::position).unwrap_or_default();
         status.commit = status.last;
         let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
         let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
@@ -102,7 +102,7 @@ fn live(log: Vec<Operation>, delay: Duration, test: impl AsyncFnOnce(&Process)) 
 
 async fn serve(
     mut requests: mpsc::Receiver<handle::Request>,
-    log: Arc<Mutex<Vec<Operation>>>,
+    log: Arc<Mutex<Vec<LogOperation>>>,
     delay: Duration,
 ) {
     while let Some(request) = requests.recv().await {

@@ -22,10 +22,10 @@ use raftlog_proto::v1::{
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::relayed::{BEFORE_START, REFUSES_ERASURE, UNCHECKED};
+use raftlog_replicate_log::relayed::{BEFORE_START, REJECTS_ERASURE, UNCHECKED};
 use raftlog_replicate_log::{
-    ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello,
-    Progress, ToReplicator,
+    ACCEPTS_PACKED_FEED, ACCEPTS_UNTRACED_HASHES, COPIED_BYTES_MAX, CopiedOperations, FromReplicator,
+    NodeHandshake, ReplicatorProgress, ToReplicator,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -108,7 +108,7 @@ impl Replicator for ReplicatorService {
             status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
         })?;
         let (messages, message_queue) = mpsc::channel(MESSAGES_MAX);
-        let (progress, progresses) = watch::channel(Progress::default());
+        let (progress, progresses) = watch::channel(ReplicatorProgress::default());
         let (executor, executors) = watch::channel(None);
         let (parking, parked_sets) = watch::channel(None);
         let (checkpoint, checkpoints) = watch::channel(None);
@@ -126,7 +126,7 @@ impl Replicator for ReplicatorService {
             wanted: Wanted::default(),
             knows_executors: false,
             knows_leaders: false,
-            refuses_erasure: request.metadata().contains_key(REFUSES_ERASURE),
+            refuses_erasure: request.metadata().contains_key(REJECTS_ERASURE),
             answers,
             done: CancellationToken::new(),
         };
@@ -326,8 +326,8 @@ async fn listen(
         Err(_) => return drop(end.try_send(Err(wire::invalid("no hello came in time")))),
     };
     let stream = handle.next_stream();
-    to_node.knows_executors = hello.knows_executors();
-    to_node.knows_leaders = hello.knows_leaders();
+    to_node.knows_executors = hello.supports_executors();
+    to_node.knows_leaders = hello.sends_leadership();
     let open = CoreRequest::Open {
         stream,
         hello,
@@ -368,9 +368,9 @@ async fn listen(
     let _ = handle.request(CoreRequest::Close { stream }).await;
 }
 
-async fn first(incoming: &mut Streaming<ReplicateLogRequest>) -> Result<Hello, Status> {
+async fn first(incoming: &mut Streaming<ReplicateLogRequest>) -> Result<NodeHandshake, Status> {
     match incoming.next().await {
-        Some(message) => Hello::decode(&message?).map_err(wire::malformed),
+        Some(message) => NodeHandshake::decode(&message?).map_err(wire::malformed),
         None => Err(wire::invalid("the stream ended before hello")),
     }
 }

@@ -5,15 +5,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_replicate_log::{FromReplicator, Progress};
+use raftlog_replicate_log::{FromReplicator, ReplicatorProgress};
 use tokio::sync::watch;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::WatchStream;
 
 pub(super) struct Reports {
-    progresses: WatchStream<Progress>,
+    progresses: WatchStream<ReplicatorProgress>,
     /// A progress that is sent after the status that precedes it.
-    progress: Option<Progress>,
+    progress: Option<ReplicatorProgress>,
     /// This receiver has seen the statuses that were sent.
     status: watch::Receiver<Option<ExecutorStatus>>,
     /// This stream serves only to wake the task when the status changes.
@@ -22,7 +22,7 @@ pub(super) struct Reports {
 
 impl Reports {
     pub(super) fn new(
-        progress: watch::Receiver<Progress>,
+        progress: watch::Receiver<ReplicatorProgress>,
         status: watch::Receiver<Option<ExecutorStatus>>,
     ) -> Self {
         Self {
@@ -70,16 +70,19 @@ mod tests {
 
     #[tokio::test]
     async fn status_precedes_the_progress_and_is_sent_once() {
-        let (progress, progresses) = watch::channel(Progress::default());
+        let (progress, progresses) = watch::channel(ReplicatorProgress::default());
         let (status, statuses) = watch::channel(None);
         let mut reports = Reports::new(progresses, statuses);
         let executor = FromReplicator::Executor(Box::default());
         status.send_replace(Some(ExecutorStatus::default()));
         assert_eq!(reports.next().await, Some(executor.clone()));
         status.send_replace(Some(ExecutorStatus::default()));
-        progress.send_replace(Progress::default());
+        progress.send_replace(ReplicatorProgress::default());
         drop((progress, status));
         let rest: Vec<_> = reports.collect().await;
-        assert_eq!(rest, [executor, FromReplicator::Progress(Progress::default())]);
+        assert_eq!(
+            rest,
+            [executor, FromReplicator::Progress(ReplicatorProgress::default())]
+        );
     }
 }

@@ -8,7 +8,7 @@ use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
-use raftlog_replicate_log::Malformed;
+use raftlog_replicate_log::MalformedReplicationMessage;
 use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
@@ -98,7 +98,7 @@ pub(in crate::runtime) fn stopping() -> tonic::Status {
     ReadError::Stopping.into()
 }
 
-pub(in crate::runtime) fn malformed(malformed: Malformed) -> tonic::Status {
+pub(in crate::runtime) fn malformed(malformed: MalformedReplicationMessage) -> tonic::Status {
     invalid(&malformed.to_string())
 }
 

@@ -29,8 +29,8 @@ pub use raftlog_raft::effect::ElectedBy;
 pub use raftlog_raft::ids::RequestId;
 pub use raftlog_raft::membership::Leader;
 pub use raftlog_replicate_log::{
-    FromReplicator, Leading, OperationPosition, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
-    StateSnapshot, WhyRefused,
+    ExecutorQueryRejection, FromReplicator, LeadershipUpdate, OperationPosition, QueryRejectionKind,
+    ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, SnapshotChunk, StateSnapshot,
 };
 
 pub use config::{Bounds, NodeConfig, SnapshotPolicy};

@@ -6,7 +6,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Leader;
 use raftlog_storage::snapshots::Manifest;
 
-use super::{OperationPosition, QueryRefused};
+use super::{ExecutorQueryRejection, OperationPosition};
 
 /// A completed transfer of leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub enum QueryRefusal {
     /// The replicator did not answer the query in time.
     NotAnsweredInTime,
     /// The executor refused the query.
-    Executor(QueryRefused),
+    Executor(ExecutorQueryRejection),
 }
 
 /// Why a bootstrap request was refused.

@@ -12,7 +12,7 @@ use raftlog_raft::feature::{FeatureLevel, Holdback, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 
-use super::{HistoryState, Leader, Progress};
+use super::{HistoryState, Leader, ReplicatorProgress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -378,7 +378,7 @@ pub struct ReplicatorView {
     /// A stream is open, and it is decided where the replicator continues.
     pub connected: bool,
     /// The replicator's progress.
-    pub progress: Progress,
+    pub progress: ReplicatorProgress,
     /// The last reported status of the executor, if any.
     pub executor: Option<Arc<ExecutorStatus>>,
     /// The TCP port at which the replicator serves clients; 0 if it has not reported it.

@@ -16,7 +16,7 @@ use raftlog_application::Replica;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Changes};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
-use raftlog_replicate_log::{Checkpoint, ConsumersControl};
+use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::Time;
 
 use crate::api::{CheckpointCounts, Output, ToReplicator};
@@ -155,8 +155,8 @@ impl Epochs {
     }
 
     /// Takes a checkpoint. The error is the replicator's violation of the protocol.
-    pub(super) fn received(&mut self, checkpoint: Checkpoint, raft: &Replica) -> anyhow::Result<()> {
-        let Checkpoint {
+    pub(super) fn received(&mut self, checkpoint: EpochCheckpoint, raft: &Replica) -> anyhow::Result<()> {
+        let EpochCheckpoint {
             epoch: number,
             changes,
             is_last,

@@ -8,7 +8,7 @@ use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
-use crate::api::Progress;
+use crate::api::ReplicatorProgress;
 use crate::feed::Feed;
 
 /// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
@@ -44,7 +44,7 @@ struct Standstill {
 #[derive(Debug, Clone, Copy)]
 struct Reports<'a> {
     connected: bool,
-    progress: Progress,
+    progress: ReplicatorProgress,
     /// `None` until the replicator has reported it, and for replicators of old versions.
     executor: Option<&'a ExecutorStatus>,
     /// Present where only the leader's replicator executes.
@@ -149,10 +149,10 @@ mod tests {
     ) -> Reports<'_> {
         Reports {
             connected: true,
-            progress: Progress {
+            progress: ReplicatorProgress {
                 executed_index: executed,
                 commit_index: committed,
-                ..Progress::default()
+                ..ReplicatorProgress::default()
             },
             executor: Some(executor),
             for_all: None,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_application::Replica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Outputs;
+use raftlog_replicate_log::OutputBatch;
 use raftlog_time::Time;
 
 use crate::api::{Output, Soundness, ToReplicator};
@@ -26,7 +26,7 @@ pub(super) struct OutputRequests {
     /// it, its queue may have outputs that the log has from another version, under other numbers.
     inherited: Option<(Term, OperationIndex)>,
     /// The last answer, until it is appended or outdated.
-    answer: Option<Outputs>,
+    answer: Option<OutputBatch>,
     /// When the last request is repeated, because its answer had no output.
     retry: Option<Time>,
     /// The number of the last output that a log line has reported as missing.
@@ -43,7 +43,7 @@ impl OutputRequests {
         self.asked = None;
     }
 
-    pub(super) fn received(&mut self, outputs: Outputs) {
+    pub(super) fn received(&mut self, outputs: OutputBatch) {
         self.answer = Some(outputs);
     }
 
@@ -80,14 +80,14 @@ impl OutputRequests {
             .inherited
             .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
         match self.answer.take().filter(|answer| answer.after == after) {
-            Some(Outputs {
+            Some(OutputBatch {
                 operations: Some(operations),
                 ..
             }) => {
                 if raft.append_outputs(now, after, &operations) {
                     return true;
                 }
-                self.answer = Some(Outputs {
+                self.answer = Some(OutputBatch {
                     after,
                     operations: Some(operations),
                 });

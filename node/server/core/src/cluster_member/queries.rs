@@ -12,7 +12,10 @@ use raftlog_proto::QUERIES_MAX;
 use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::Time;
 
-use crate::api::{Leader, Output, Query, QueryRefusal, QueryRefused, QueryResult, ToReplicator, WhyRefused};
+use crate::api::{
+    ExecutorQueryRejection, Leader, Output, Query, QueryRefusal, QueryRejectionKind, QueryResult,
+    ToReplicator,
+};
 
 /// Queries without an answer, [`QUERIES_MAX`] at most. A query that was sent to the replicator counts until the replicator answers, even
 /// after its client has timed out.
@@ -130,7 +133,7 @@ impl Queries {
         id: RequestId,
         index: OperationIndex,
         term: Term,
-        result: Result<Bytes, QueryRefused>,
+        result: Result<Bytes, ExecutorQueryRejection>,
     ) -> anyhow::Result<Option<Output>> {
         let stage = self.pending.get(&id).map(|query| query.stage);
         let response = match stage {
@@ -139,8 +142,11 @@ impl Queries {
                 let message = format!(
                     "the executor restarted and has executed operations up to index {index} so far, but {executed} before: try again later"
                 );
-                let why = WhyRefused::Busy;
-                Some(refused(id, QueryRefusal::Executor(QueryRefused { why, message })))
+                let why = QueryRejectionKind::Busy;
+                Some(refused(
+                    id,
+                    QueryRefusal::Executor(ExecutorQueryRejection { why, message }),
+                ))
             }
             Some(Stage::Sent(_)) => Some(Output::QueryAnswered {
                 id,

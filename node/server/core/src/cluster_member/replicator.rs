@@ -127,7 +127,7 @@ impl ReplicatorReads {
             Output::CommitIndex { id, index }
         } else {
             let id = self.pending.remove(&id)?;
-            Output::Replicator(ToReplicator::ReadAnswer { id, index })
+            Output::Replicator(ToReplicator::ReadIndexResponse { id, index })
         };
         self.read_index = self.read_index.max(index.unwrap_or(OperationIndex(0)));
         Some(output)
@@ -199,9 +199,12 @@ impl ClusterMember {
             }
             FromReplicator::ReadIndex { id } => match self.replicator.reads.begin(id) {
                 Some(read) => self.raft.read_index(now, read),
-                None => outputs.push(Output::Replicator(ToReplicator::ReadAnswer { id, index: None })),
+                None => outputs.push(Output::Replicator(ToReplicator::ReadIndexResponse {
+                    id,
+                    index: None,
+                })),
             },
-            FromReplicator::QueryAnswer {
+            FromReplicator::QueryResponse {
                 id,
                 index,
                 term,

@@ -6,12 +6,14 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::State as _;
 use raftlog_raft::membership::Member;
-use raftlog_replicate_log::{CopiedOperations, KeptHistory};
+use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
 use raftlog_time::Time;
 
 use super::copying::Copying;
 use super::{Feed, State, Step, View};
-use crate::api::{HistoryOffer, HistoryState, OperationPosition, Position, StartAction, ToReplicator};
+use crate::api::{
+    HistoryOffer, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorStartAction, ToReplicator,
+};
 
 /// The facts about the member's history that the feed needs.
 #[derive(Debug, Clone, Copy)]
@@ -62,7 +64,7 @@ impl View<'_> {
 
 impl Feed {
     /// The history that the replicator on this stream has promised to keep, if it has all operations after `after`.
-    pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<KeptHistory> {
+    pub(crate) fn kept_after(&self, after: OperationIndex) -> Option<RetainedHistory> {
         self.progress
             .history
             .filter(|_| self.replicator_level().is_some() && !self.begins_later_than(after))
@@ -128,7 +130,12 @@ impl Feed {
 
     /// Begins a copy if the replicator needs one, or refuses a replicator that cannot take it. Returns whether the usual comparison is
     /// left out. A copy comes first, because the node may wait for it.
-    pub(super) fn begin_copy(&mut self, position: &Position, view: View<'_>, steps: &mut Vec<Step>) -> bool {
+    pub(super) fn begin_copy(
+        &mut self,
+        position: &ReplicatorPosition,
+        view: View<'_>,
+        steps: &mut Vec<Step>,
+    ) -> bool {
         let commit = position.commit.index;
         let (Some(after), Some(target)) = (view.history.moved_after, view.copy_target(commit)) else {
             return false;
@@ -152,9 +159,9 @@ impl Feed {
         }
         let is_empty = commit == position.log_begins_after();
         let (action, reached) = if is_empty && commit < after.index {
-            (StartAction::BeginAfter(after), after.index)
+            (ReplicatorStartAction::BeginAfter(after), after.index)
         } else {
-            (StartAction::CutTo(commit), commit)
+            (ReplicatorStartAction::TruncateTo(commit), commit)
         };
         self.gap = None;
         // The replicator drops its uncommitted operations, so they confirm no part of the copy.

@@ -7,11 +7,11 @@ use raftlog_application::consensus::Log;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::ParkingReport;
+use raftlog_replicate_log::ParkedSetReport;
 
 use super::parking::ParkingFeed;
 use super::{Feed, State, Step, View};
-use crate::api::{Leading, ToReplicator};
+use crate::api::{LeadershipUpdate, ToReplicator};
 
 impl Feed {
     /// Whether the replicator executes only while its node leads.
@@ -60,7 +60,7 @@ impl Feed {
     }
 
     /// Takes a report of the replicator. The error is its violation of the protocol.
-    pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> anyhow::Result<()> {
+    pub(crate) fn parking_reported(&mut self, report: ParkedSetReport, view: View<'_>) -> anyhow::Result<()> {
         let last = report.set.last();
         let committed = view.committed();
         if last > committed {
@@ -71,7 +71,7 @@ impl Feed {
     }
 
     /// The replicator's report of parked operations, if the log does not record it yet.
-    pub(crate) fn unrecorded_parking(&self, log: &Log) -> Option<&ParkingReport> {
+    pub(crate) fn unrecorded_parking(&self, log: &Log) -> Option<&ParkedSetReport> {
         self.parking.unrecorded(log)
     }
 
@@ -89,7 +89,7 @@ impl Feed {
         let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
         if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
             self.executed_by_parent = execute_after;
-            steps.push(Step::Send(ToReplicator::Leading(Leading {
+            steps.push(Step::Send(ToReplicator::Leading(LeadershipUpdate {
                 leads: None,
                 execute_after,
             })));
@@ -115,7 +115,7 @@ impl Feed {
             // Every mark is committed, and with them the last report of parked operations that the log has.
             self.parking.confirm();
         }
-        let now = Leading {
+        let now = LeadershipUpdate {
             leads,
             execute_after: view.mark.min(known),
         };

@@ -36,7 +36,10 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Base;
 
-use super::api::{CopyRequest, Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
+use super::api::{
+    CopyRequest, LeadershipUpdate, ReplicatorPosition, ReplicatorProgress, ReplicatorView, StreamEnd,
+    ToReplicator,
+};
 use super::snapshot::Contents;
 use copying::Copying;
 use feeding::Feeding;
@@ -54,7 +57,7 @@ pub(super) struct Feed {
     cluster: ClusterId,
     state: State,
     /// The replicator's last report. It outlasts the stream, so it may be outdated while the replicator is not fed.
-    progress: Progress,
+    progress: ReplicatorProgress,
     executor: Option<Arc<ExecutorStatus>>,
     client_port: u16,
     /// The highest feature level that the replicator supported on the last stream.
@@ -82,7 +85,7 @@ pub(super) struct Feed {
     /// Why the replicator that connected last, which keeps all operations, cannot be fed.
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
-    leading: Option<Leading>,
+    leading: Option<LeadershipUpdate>,
     parking: ParkingFeed,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
     executed_by_parent: OperationIndex,
@@ -97,7 +100,7 @@ enum State {
     Opened,
     /// The replicator's log is compared with this node's.
     Comparing {
-        position: Position,
+        position: ReplicatorPosition,
         was_told_to_wait: bool,
     },
     Restoring(Restoring),
@@ -163,7 +166,7 @@ impl Feed {
         Self {
             cluster,
             state: State::Closed,
-            progress: Progress::default(),
+            progress: ReplicatorProgress::default(),
             executor: None,
             client_port: 0,
             level: None,
@@ -219,9 +222,9 @@ impl Feed {
 
     /// Takes the replicator's position. It sends another position after a restore if its log continues after the
     /// snapshot.
-    pub(super) fn position(&mut self, position: Position) {
+    pub(super) fn position(&mut self, position: ReplicatorPosition) {
         if matches!(self.state, State::Opened | State::Restoring(_)) {
-            self.progress = Progress {
+            self.progress = ReplicatorProgress {
                 last_index: position.last.index,
                 commit_index: position.commit.index,
                 executed_index: position.executed.index,
@@ -239,7 +242,7 @@ impl Feed {
             self.retain_all = position.retain_all;
             self.has_promised = position.has_promised;
             self.directory_level = position.directory_level;
-            self.leading = position.on_leader.then(Leading::default);
+            self.leading = position.on_leader.then(LeadershipUpdate::default);
             self.executes_all = Some(position.executes_all);
             self.parking = ParkingFeed::default();
             self.state = State::Comparing {
@@ -253,7 +256,7 @@ impl Feed {
         self.executor = Some(status);
     }
 
-    pub(super) fn progress(&mut self, progress: Progress) {
+    pub(super) fn progress(&mut self, progress: ReplicatorProgress) {
         self.progress = progress;
         match &mut self.state {
             State::Feeding(feeding) => feeding.received(progress.last_index),
@@ -323,7 +326,7 @@ impl Feed {
     }
 
     /// The last progress that the replicator reported.
-    pub(super) fn reported_progress(&self) -> Progress {
+    pub(super) fn reported_progress(&self) -> ReplicatorProgress {
         self.progress
     }
 

@@ -11,14 +11,14 @@ use raftlog_application::consensus::Log;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::State as _;
-use raftlog_replicate_log::{CommittedParking, ParkingReport};
+use raftlog_replicate_log::{CommittedParkedSet, ParkedSetReport};
 
 /// The exchange on one stream.
 #[derive(Debug, Default)]
 pub(super) struct ParkingFeed {
     epoch: u64,
     /// The latest report of this epoch.
-    report: Option<ParkingReport>,
+    report: Option<ParkedSetReport>,
     /// The version of the last report of this epoch that the log has.
     recorded: u64,
     /// The version of the last report of this epoch that is committed.
@@ -57,7 +57,7 @@ impl ParkingFeed {
         self.epoch += 1;
     }
 
-    pub(super) fn reported(&mut self, report: ParkingReport) {
+    pub(super) fn reported(&mut self, report: ParkedSetReport) {
         if report.epoch == self.epoch {
             self.report = Some(report);
         }
@@ -69,7 +69,7 @@ impl ParkingFeed {
     }
 
     /// The report that the log does not have yet, if it can have it.
-    pub(super) fn unrecorded(&self, log: &Log) -> Option<&ParkingReport> {
+    pub(super) fn unrecorded(&self, log: &Log) -> Option<&ParkedSetReport> {
         let report = self.report.as_ref();
         report.filter(|report| report.version > self.recorded && log.replicated_state().has_attributes())
     }
@@ -91,7 +91,7 @@ impl ParkingFeed {
             || sent.truncated_at.is_some_and(|at| at < known)
     }
 
-    pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParking {
+    pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParkedSet {
         let revision = revision(log);
         let mut set = revision.map(|_| log.state().committed_parked());
         let beyond = set.as_mut().filter(|set| set.last() > known);
@@ -107,7 +107,7 @@ impl ParkingFeed {
             confirmed,
             truncated_at,
         };
-        CommittedParking {
+        CommittedParkedSet {
             set,
             epoch,
             confirmed,

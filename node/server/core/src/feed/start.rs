@@ -4,13 +4,13 @@ use raftlog_application::entry::Entry;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 
 use super::feeding::Feeding;
 use super::read_back::ReadBack;
 use super::restoring::Restoring;
 use super::{Feed, State, Step, View};
-use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, ToReplicator};
+use crate::api::{OperationPosition, ReplicatorPosition, ReplicatorStartAction, StateSnapshot, ToReplicator};
 
 /// Why it is not decided where the replicator continues.
 enum Obstacle {
@@ -72,14 +72,14 @@ impl Feed {
             view.snapshot = view.first_snapshot.or(view.snapshot);
         }
         match find_start(
-            &Position {
+            &ReplicatorPosition {
                 needs_state,
                 ..position
             },
             view,
             &self.read_back,
         ) {
-            Ok(StartAction::WaitUntil(_)) if was_told_to_wait => {}
+            Ok(ReplicatorStartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, snapshot_follows, view, steps),
             Err(Obstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
             Err(Obstacle::Differs(position)) => {
@@ -108,7 +108,7 @@ impl Feed {
 
     /// Whether the replicator's data belong to this cluster, or to the cluster that this cluster was recovered from and to no later
     /// operation than the last that both share.
-    pub(super) fn is_own_cluster(&self, position: &Position, view: View<'_>) -> bool {
+    pub(super) fn is_own_cluster(&self, position: &ReplicatorPosition, view: View<'_>) -> bool {
         let shared = view
             .parent()
             .filter(|parent| position.commit.index <= parent.operation_index);
@@ -119,8 +119,8 @@ impl Feed {
 
     fn start(
         &mut self,
-        position: Position,
-        action: StartAction,
+        position: ReplicatorPosition,
+        action: ReplicatorStartAction,
         snapshot_follows: bool,
         view: View<'_>,
         steps: &mut Vec<Step>,
@@ -135,22 +135,26 @@ impl Feed {
         };
         self.gap = None;
         self.state = match (action, view.snapshot) {
-            (StartAction::WaitUntil(_), _) => State::Comparing {
+            (ReplicatorStartAction::WaitUntil(_), _) => State::Comparing {
                 position,
                 was_told_to_wait: true,
             },
-            (StartAction::Restore(_), Some((last, contents))) => {
+            (ReplicatorStartAction::Restore(_), Some((last, contents))) => {
                 State::Restoring(Restoring::new(last, contents))
             }
-            (StartAction::Restore(_), None) => unreachable!("only an existing snapshot is restored"),
-            (StartAction::BeginAfter(_), _) => unreachable!("only a copy begins without a snapshot"),
-            (StartAction::CutTo(index), _) => feeding(index),
-            (StartAction::ResumeFrom(next), _) => feeding(next - 1),
+            (ReplicatorStartAction::Restore(_), None) => {
+                unreachable!("only an existing snapshot is restored")
+            }
+            (ReplicatorStartAction::BeginAfter(_), _) => {
+                unreachable!("only a copy begins without a snapshot")
+            }
+            (ReplicatorStartAction::TruncateTo(index), _) => feeding(index),
+            (ReplicatorStartAction::ResumeFrom(next), _) => feeding(next - 1),
         };
-        if matches!(action, StartAction::Restore(_)) && !snapshot_follows {
+        if matches!(action, ReplicatorStartAction::Restore(_)) && !snapshot_follows {
             self.restores_at = None;
         }
-        if !matches!(action, StartAction::WaitUntil(_)) {
+        if !matches!(action, ReplicatorStartAction::WaitUntil(_)) {
             // These entries were read to compare positions, and need not be the next to feed.
             self.read_back.clear();
         }
@@ -163,16 +167,20 @@ impl Feed {
     }
 }
 
-fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Result<StartAction, Obstacle> {
-    let Position { last, commit, .. } = *position;
+fn find_start(
+    position: &ReplicatorPosition,
+    view: View<'_>,
+    read_back: &ReadBack,
+) -> Result<ReplicatorStartAction, Obstacle> {
+    let ReplicatorPosition { last, commit, .. } = *position;
     if position.needs_state {
         return match view.snapshot {
             // This member is new, and its replicator has kept its data. The leader will send it a snapshot first.
-            None if commit.index > view.held() => Ok(StartAction::WaitUntil(commit.index)),
+            None if commit.index > view.held() => Ok(ReplicatorStartAction::WaitUntil(commit.index)),
             // This member's snapshot ends before the replicator's log begins. The leader has to send a newer
             // snapshot.
             Some((_, contents)) if contents.position.index < position.log_begins_after() => {
-                Ok(StartAction::WaitUntil(commit.index))
+                Ok(ReplicatorStartAction::WaitUntil(commit.index))
             }
             _ => restore(view),
         };
@@ -185,7 +193,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
     };
     if last.index <= view.held() {
         match compare_position(last, view, read_back) {
-            Comparison::Equal => return Ok(StartAction::ResumeFrom(last.index + 1)),
+            Comparison::Equal => return Ok(ReplicatorStartAction::ResumeFrom(last.index + 1)),
             Comparison::Compacted => return replace_log(),
             Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
             Comparison::Different => {}
@@ -195,12 +203,12 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
         plant!(
             view.planted,
             CutBelowCommit,
-            return Ok(StartAction::CutTo(view.held()))
+            return Ok(ReplicatorStartAction::TruncateTo(view.held()))
         );
-        return Ok(StartAction::WaitUntil(commit.index));
+        return Ok(ReplicatorStartAction::WaitUntil(commit.index));
     }
     match compare_position(commit, view, read_back) {
-        Comparison::Equal => return Ok(StartAction::CutTo(commit.index)),
+        Comparison::Equal => return Ok(ReplicatorStartAction::TruncateTo(commit.index)),
         Comparison::Compacted => return replace_log(),
         Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
         Comparison::Different => {}
@@ -209,12 +217,12 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
         return Err(Obstacle::Differs(commit));
     }
     // This node's log has another, uncommitted entry there, which the leader will replace.
-    Ok(StartAction::WaitUntil(commit.index))
+    Ok(ReplicatorStartAction::WaitUntil(commit.index))
 }
 
-fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
+fn restore(view: View<'_>) -> Result<ReplicatorStartAction, Obstacle> {
     let (_, contents) = view.snapshot.ok_or(Obstacle::NoSnapshot)?;
-    Ok(StartAction::Restore(StateSnapshot {
+    Ok(ReplicatorStartAction::Restore(StateSnapshot {
         position: contents.position,
         size: contents.state_bytes,
     }))
@@ -276,11 +284,11 @@ fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -
 /// The position of an operation of that entry.
 fn position_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
     let mut operations = Vec::new();
-    Operation::extend_from(&mut operations, entry);
+    LogOperation::extend_from(&mut operations, entry);
     operations
         .iter()
         .find(|operation| operation.index == index)
-        .map(Operation::position)
+        .map(LogOperation::position)
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.

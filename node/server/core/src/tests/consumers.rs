@@ -6,15 +6,15 @@ use std::time::Duration;
 use raftlog_application::table::{Change as GroupChange, Changes, Group};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Checkpoint;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
+use raftlog_replicate_log::EpochCheckpoint;
 use raftlog_time::UnixMicros;
 
 use super::node::{TestNode, config, empty_disk};
 use super::pod::{Pod, TestReplicator};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
-    FromReplicator, Input, NodeConfig, OfflineMember, Position, ReplicatorEvent, SavedSnapshot,
+    FromReplicator, Input, NodeConfig, OfflineMember, ReplicatorEvent, ReplicatorPosition, SavedSnapshot,
     SnapshotPolicy,
 };
 
@@ -35,7 +35,7 @@ pub(super) fn setting(name: &str, values: u8) -> Arc<Changes> {
 }
 
 pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
-    FromReplicator::Checkpoint(Checkpoint {
+    FromReplicator::Checkpoint(EpochCheckpoint {
         epoch,
         changes,
         is_last: false,
@@ -43,7 +43,7 @@ pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
 }
 
 pub(super) fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
-    FromReplicator::Checkpoint(Checkpoint {
+    FromReplicator::Checkpoint(EpochCheckpoint {
         epoch,
         changes,
         is_last: true,
@@ -183,7 +183,7 @@ fn violation_of_the_protocol_closes_the_stream() {
 fn replicator_of_level_3_is_fed_at_that_level_and_refused_at_level_4() {
     let connect = |pod: &mut Pod| {
         pod.event(ReplicatorEvent::Opened);
-        pod.send(FromReplicator::Position(Position {
+        pod.send(FromReplicator::Position(ReplicatorPosition {
             feature_level: FeatureLevel::ATTRIBUTES,
             ..pod.replicator.position()
         }));

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::ParkingReport;
+use raftlog_replicate_log::ParkedSetReport;
 
 use super::node::{ExecuteOn, TestNode, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, Input, Progress, ReplicatorEvent, Request, ToReplicator};
+use crate::{FromReplicator, Input, ReplicatorEvent, ReplicatorProgress, Request, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(execute_on: ExecuteOn) -> TestNode {
@@ -131,7 +131,7 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     let report = |node: &mut TestNode, (epoch, version), state| {
         let mut set = ParkedSet::default();
         set.set(OperationIndex(2), Some(state));
-        let progress = Progress {
+        let progress = ReplicatorProgress {
             parking_version: version,
             ..executed_through(3, Some(term.0))
         };
@@ -140,7 +140,7 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
         node.run(Duration::from_secs(1));
         assert_eq!(entries(node), before, "a mark waits for its set");
         let set = set.into();
-        node.replicator_message(FromReplicator::Parking(ParkingReport { set, epoch, version }));
+        node.replicator_message(FromReplicator::Parking(ParkedSetReport { set, epoch, version }));
         node.run(Duration::from_secs(1));
         (entries(node) - before, mark(node), parking_messages(node).pop())
     };

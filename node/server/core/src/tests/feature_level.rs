@@ -9,7 +9,7 @@ use raftlog_storage::{Disk as _, OpenError};
 
 use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
-use crate::{FromReplicator, Input, NodeConfig, Position, ReplicatorEvent};
+use crate::{FromReplicator, Input, NodeConfig, ReplicatorEvent, ReplicatorPosition};
 
 const REFUSAL: &str = "the cluster is at feature level 7, which cannot be lowered, and this version supports levels 1 to 6: run a version \
                        that supports level 7";
@@ -22,9 +22,9 @@ fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
     let mut node = TestNode::open(config, disk.clone())?;
     node.run(Duration::from_secs(10));
     if supports.max() == FeatureLevel::REHEARSED {
-        let position = Position {
+        let position = ReplicatorPosition {
             feature_level: FeatureLevel::LATEST,
-            ..Position::default()
+            ..ReplicatorPosition::default()
         };
         node.handle(Input::Replicator(ReplicatorEvent::Opened));
         node.handle(Input::Replicator(ReplicatorEvent::Received(

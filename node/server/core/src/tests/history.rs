@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
-use raftlog_replicate_log::KeptHistory;
+use raftlog_replicate_log::RetainedHistory;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::UnixMicros;
 use rand::SeedableRng as _;
@@ -19,7 +19,7 @@ use super::pair::raft;
 use super::pod::{Pod, TestReplicator};
 use crate::{
     Bounds, Change, FromReplicator, HistoryState, Input, MembershipChange, NodeConfig, OfflineMember,
-    Progress, Refusal, Request, Role, SnapshotPolicy,
+    Refusal, ReplicatorProgress, Request, Role, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
@@ -453,7 +453,7 @@ fn full_disk_of_the_replicator_refuses_submissions() {
     for keeps in [Keeps::All, Keeps::Recent] {
         let mut pod = pod(1, keeps);
         for disk_full in [true, false] {
-            pod.send(FromReplicator::Progress(Progress {
+            pod.send(FromReplicator::Progress(ReplicatorProgress {
                 disk_full,
                 ..executed_through(pod.replicator.executed.index.0, None)
             }));
@@ -520,11 +520,11 @@ fn copy_is_logged_only_if_it_has_operations() {
         let mut pod = restart(pod, Keeps::All);
         let start = pod.status().kept.first_index - 1;
         pod.submit_many(65);
-        let kept = KeptHistory {
+        let kept = RetainedHistory {
             kept_through: if is_compacted { OperationIndex(100) } else { start },
-            ..KeptHistory::default()
+            ..RetainedHistory::default()
         };
-        pod.send(FromReplicator::Progress(Progress {
+        pod.send(FromReplicator::Progress(ReplicatorProgress {
             history: Some(kept),
             ..executed_through(100, None)
         }));

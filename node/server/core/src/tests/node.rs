@@ -19,10 +19,10 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::open::own_member;
 use crate::{
-    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Position,
-    Progress, Proposal, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, Request, RequestId,
-    SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator, TransferRefusal,
-    Transferred,
+    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Proposal,
+    QueryRefusal, QueryResult, Refusal, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, Request,
+    RequestId, SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
+    TransferRefusal, Transferred,
 };
 
 pub(super) struct TestNode {
@@ -229,8 +229,8 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
     Proposal::plain(id, operation)
 }
 
-fn empty_position(on_leader: bool) -> Position {
-    Position {
+fn empty_position(on_leader: bool) -> ReplicatorPosition {
+    ReplicatorPosition {
         has_promised: false,
         directory_level: None,
         cluster_id: None,
@@ -250,8 +250,8 @@ fn empty_position(on_leader: bool) -> Position {
 }
 
 /// The progress of a replicator that holds, and has durably executed, the operations up to this operation.
-pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progress {
-    Progress {
+pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> ReplicatorProgress {
+    ReplicatorProgress {
         history: None,
         last_index: OperationIndex(index),
         commit_index: OperationIndex(index),

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_raft::feature::Supports;
-use raftlog_replicate_log::Outputs;
+use raftlog_replicate_log::OutputBatch;
 
 use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through, proposal};
 use super::pair::{Pair, raft};
 use crate::{
-    Change, FromReplicator, Input, MembershipChange, NodeConfig, Progress, ReplicatorEvent, Request,
-    ToReplicator,
+    Change, FromReplicator, Input, MembershipChange, NodeConfig, ReplicatorEvent, ReplicatorProgress,
+    Request, ToReplicator,
 };
 
 /// The only voter of its cluster, with one operation.
@@ -24,7 +24,7 @@ fn leader(config: NodeConfig) -> TestNode {
 }
 
 fn report(node: &mut TestNode, last_output: u64) {
-    node.replicator_message(FromReplicator::Progress(Progress {
+    node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
         last_output,
         ..executed_through(1, None)
     }));
@@ -35,7 +35,10 @@ fn answer(node: &mut TestNode, after: u64, count: usize) {
         data: "output".into(),
         ..StateMachineOutput::default()
     };
-    node.replicator_message(FromReplicator::Outputs(Outputs::new(after, vec![output; count])));
+    node.replicator_message(FromReplicator::Outputs(OutputBatch::new(
+        after,
+        vec![output; count],
+    )));
 }
 
 /// The numbers in the requests since the last call.
@@ -88,7 +91,7 @@ fn state_machine_that_has_lost_count_of_its_outputs_is_logged_once() {
     answer(&mut node, 0, 3);
     // It may be behind, but not after the last operation.
     for (executed, last_output, expected) in [(1, 1, 0), (4, 3, 0), (4, 1, 1), (4, 2, 1)] {
-        node.replicator_message(FromReplicator::Progress(Progress {
+        node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
             last_output,
             ..executed_through(executed, None)
         }));
@@ -134,7 +137,7 @@ fn outputs_wait_until_a_new_state_machine_has_applied_those_of_the_log() {
     node.connect_replicator(ExecuteOn::EveryNode);
     requests(&mut node);
     for (executed, expected) in [(2, &[][..]), (3, &[2])] {
-        node.replicator_message(FromReplicator::Progress(Progress {
+        node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
             last_output: 4,
             ..executed_through(executed, None)
         }));
@@ -170,7 +173,7 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
     for node in [&mut pair.leader, &mut pair.learner] {
         node.connect_replicator(ExecuteOn::EveryNode);
         report_machine(node, 0);
-        node.replicator_message(FromReplicator::Progress(Progress {
+        node.replicator_message(FromReplicator::Progress(ReplicatorProgress {
             last_output: 1,
             ..executed_through(5, None)
         }));

@@ -6,15 +6,15 @@ use std::time::Duration;
 use raftlog_application::entry::{Operation, SessionStamp, running_hash};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{ConsumersControl, Operation as ReplicatedOperation};
+use raftlog_replicate_log::{ConsumersControl, LogOperation};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{FileName, OpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Position, Proposal, Refusal,
-    ReplicatorEvent, Request, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status,
-    StreamEnd, ToReplicator,
+    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Proposal, Refusal, ReplicatorEvent,
+    ReplicatorPosition, ReplicatorStartAction, Request, RequestId, SnapshotChunk, SnapshotPolicy,
+    StateSnapshot, Status, StreamEnd, ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
@@ -67,8 +67,8 @@ impl TestReplicator {
         }
     }
 
-    pub(super) fn position(&self) -> Position {
-        Position {
+    pub(super) fn position(&self) -> ReplicatorPosition {
+        ReplicatorPosition {
             has_promised: false,
             directory_level: None,
             cluster_id: None,
@@ -122,7 +122,7 @@ impl TestReplicator {
             } => {
                 let has_waited = self.awaits_snapshot;
                 self.awaits_snapshot &= snapshot_follows;
-                if let StartAction::Restore(state) = action {
+                if let ReplicatorStartAction::Restore(state) = action {
                     self.restoring = Some((state, Vec::new()));
                 } else if has_waited {
                     return self.execute();
@@ -151,7 +151,7 @@ impl TestReplicator {
             }
             // This replicator makes no promise, so the node keeps its whole log.
             ToReplicator::SealHistory { .. }
-            | ToReplicator::ReadAnswer { .. }
+            | ToReplicator::ReadIndexResponse { .. }
             | ToReplicator::Query { .. }
             | ToReplicator::ResultsWanted { .. }
             | ToReplicator::OutputsWanted { .. }
@@ -160,7 +160,7 @@ impl TestReplicator {
         }
     }
 
-    fn append(&mut self, operation: &ReplicatedOperation) {
+    fn append(&mut self, operation: &LogOperation) {
         let index = operation.index;
         let term = operation.term;
         assert_eq!(index, self.last.index + 1, "operations are consecutive");

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::node::{ExecuteOn, TestNode, empty_disk, executed_through};
 use crate::{
-    FromReplicator, Input, Progress, Query, QueryRefusal, ReplicatorEvent, RequestId, StreamEnd, ToReplicator,
+    FromReplicator, Input, Query, QueryRefusal, ReplicatorEvent, ReplicatorProgress, RequestId, StreamEnd,
+    ToReplicator,
 };
 use raftlog_raft::ids::{OperationIndex, Term};
 
@@ -18,7 +19,7 @@ fn node_with_replicator() -> TestNode {
 }
 
 fn execute(node: &mut TestNode, index: u64) {
-    let progress = Progress {
+    let progress = ReplicatorProgress {
         durable_executed_index: OperationIndex(0),
         ..executed_through(index, None)
     };
@@ -63,7 +64,7 @@ fn sent(node: &TestNode) -> Vec<u64> {
 }
 
 fn respond(node: &mut TestNode, id: u64, index: u64) {
-    node.replicator_message(FromReplicator::QueryAnswer {
+    node.replicator_message(FromReplicator::QueryResponse {
         id,
         index: OperationIndex(index),
         term: Term(1),

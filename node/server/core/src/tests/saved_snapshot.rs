@@ -16,8 +16,8 @@ use super::force_new_cluster::FailingDisk;
 use super::node::{TestNode, config, empty_disk, executed_through, waiting_config};
 use super::pod::{Pod, TestReplicator, stamp};
 use crate::{
-    FromReplicator, Input, Progress, ReplicatorEvent, Request, RequestId, Role, SavedSnapshot, SnapshotId,
-    SnapshotRefusal, TakenSnapshot,
+    FromReplicator, Input, ReplicatorEvent, ReplicatorProgress, Request, RequestId, Role, SavedSnapshot,
+    SnapshotId, SnapshotRefusal, TakenSnapshot,
 };
 
 const REQUEST: RequestId = 1 << 40;
@@ -100,7 +100,7 @@ fn request_takes_a_snapshot_unless_the_newest_snapshot_is_current() {
 fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_request() {
     let mut pod = Pod::new(0, 10);
     pod.submit_many(5);
-    pod.send(FromReplicator::Progress(Progress {
+    pod.send(FromReplicator::Progress(ReplicatorProgress {
         durable_executed_index: OperationIndex(2),
         ..executed_through(5, None)
     }));

@@ -8,7 +8,7 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_time::UnixMicros;
 
 use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through};
-use crate::{FromReplicator, Input, NodeConfig, Progress, ReplicatorEvent, Request};
+use crate::{FromReplicator, Input, NodeConfig, ReplicatorEvent, ReplicatorProgress, Request};
 
 const SECOND: u64 = 1_000_000;
 /// The wall clock when [`leader`] returns.
@@ -28,7 +28,7 @@ fn leader(config: NodeConfig) -> TestNode {
 
 /// The replicator reports a deadline after that operation. No time passes.
 fn report(node: &mut TestNode, applied: u64, wake_at: Option<u64>) {
-    let progress = FromReplicator::Progress(Progress {
+    let progress = FromReplicator::Progress(ReplicatorProgress {
         wake_at: wake_at.map(UnixMicros),
         ..executed_through(applied, None)
     });

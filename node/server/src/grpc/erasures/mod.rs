@@ -16,7 +16,7 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::Member;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -177,7 +177,7 @@ impl ErasureService {
                 "through has to be the index of a committed operation, so that a repeat erases nothing newer: give at most {commit}"
             )));
         }
-        let mut erasure = Erasure::requested(&request).map_err(|why| invalid(why.to_string()))?;
+        let mut erasure = ErasureSelection::from_request(&request).map_err(|why| invalid(why.to_string()))?;
         preconditions::of_cluster(&*self.operations.core.status().await)?;
         let is_dry_run = request.dry_run;
         let question = v1::HistoryQuestion {
@@ -198,7 +198,7 @@ impl ErasureService {
     }
 
     /// Returns once this node's replicator masks the operations, because it also serves the consumers.
-    async fn append(&self, erasure: &Erasure, origin: &Origin) -> Result<OperationIndex, Status> {
+    async fn append(&self, erasure: &ErasureSelection, origin: &Origin) -> Result<OperationIndex, Status> {
         let (envelope, data) = erasure.encode();
         let selection =
             raftlog_text::escape_unicode_instructions(&String::from_utf8_lossy(&data)).into_owned();

@@ -7,7 +7,7 @@ use raftlog_delivery::{
     DeliveryMetadata,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_trace::TraceContext;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::runtime::spans;
 pub(super) struct Attempt {
     pub(super) node: NodeNumber,
     pub(super) cluster: Option<ClusterId>,
-    pub(super) operations: Vec<Operation>,
+    pub(super) operations: Vec<LogOperation>,
     /// 1 for the first attempt.
     pub(super) number: u64,
     pub(super) is_batch: bool,
@@ -79,7 +79,7 @@ impl Attempt {
 
 fn delivered<'a>(
     cluster: ClusterId,
-    operation: &'a Operation,
+    operation: &'a LogOperation,
     trace: Option<&'a TraceContext>,
 ) -> raftlog_delivery::OperationToDeliver<'a> {
     let fields = operation.attributes.as_ref().map(|attributes| DeliveryMetadata {

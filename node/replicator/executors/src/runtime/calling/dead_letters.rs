@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftlog_application::attributes::Attributes;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use serde::Serialize;
 
 /// The newer file.
@@ -101,7 +101,12 @@ impl DeadLetters {
 
     /// Records an operation on disk; returns whether the oldest letters were deleted to make room. After an
     /// error the contents of the newer file are unknown, and this must not be called again.
-    pub(super) fn record(&mut self, operation: &Operation, attempts: u64, error: &str) -> io::Result<bool> {
+    pub(super) fn record(
+        &mut self,
+        operation: &LogOperation,
+        attempts: u64,
+        error: &str,
+    ) -> io::Result<bool> {
         let letter = Letter {
             index: operation.index.0,
             term: operation.term.0,
@@ -184,8 +189,8 @@ mod tests {
     use super::*;
     use crate::runtime::flags::DEAD_LETTERS_MIN as BYTES_MIN;
 
-    fn operation(index: u64, bytes: usize) -> Operation {
-        Operation {
+    fn operation(index: u64, bytes: usize) -> LogOperation {
+        LogOperation {
             index: OperationIndex(index),
             term: Term(7),
             running_hash: 0,
@@ -245,7 +250,7 @@ mod tests {
             continues: true,
             hash: 1,
         };
-        let operation = Operation {
+        let operation = LogOperation {
             attributes: Some(attributes),
             ..operation(5, 3)
         };

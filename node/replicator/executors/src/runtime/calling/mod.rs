@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use raftlog_application::attributes::Attributes;
 use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, DeliveryEndpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicate_log::{Operation, WhyRefused};
+use raftlog_replicate_log::{LogOperation, QueryRejectionKind};
 use raftlog_time::Time;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
@@ -125,7 +125,7 @@ struct Epoch {
 enum Finished<E> {
     /// An attempt that was aborted has no answer.
     Attempt(AttemptId, E, Option<AttemptOutcomes>),
-    LookAhead(Vec<Operation>),
+    LookAhead(Vec<LogOperation>),
 }
 
 impl<E: DeliveryEndpoint> CallingExecutor<E> {
@@ -367,7 +367,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         }
     }
 
-    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<Operation>, number: u64) {
+    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<LogOperation>, number: u64) {
         let epoch = self.epoch.as_ref().expect("only an epoch has effects");
         let attempt = Attempt {
             node: self.link.node,
@@ -395,7 +395,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
     }
 
     /// Records a dead letter.
-    async fn record(&mut self, operation: Operation, failure: Failure) -> anyhow::Result<()> {
+    async fn record(&mut self, operation: LogOperation, failure: Failure) -> anyhow::Result<()> {
         let letters = self.setup.dead_letters.take();
         let directory = self.setup.directory.clone();
         let bytes_max = self.setup.config.dead_letters_bytes_max;
@@ -417,7 +417,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
     }
 }
 
-fn batch_bytes(operation: &Operation) -> usize {
+fn batch_bytes(operation: &LogOperation) -> usize {
     let field_bytes = operation.attributes.as_ref().map_or(0, Attributes::weight);
     raftlog_delivery::batch_bytes(operation.data.len(), field_bytes)
 }
@@ -428,6 +428,6 @@ async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
         let why = format!(
             "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
         );
-        query.answer(Err(refusal(WhyRefused::Invalid, why)));
+        query.answer(Err(refusal(QueryRejectionKind::Invalid, why)));
     }
 }

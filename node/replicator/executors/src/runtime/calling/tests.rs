@@ -21,7 +21,7 @@ impl Source for NoLog {
         _: OperationIndex,
         _: OperationIndex,
         _: usize,
-    ) -> Option<Result<Vec<Operation>, FetchError>> {
+    ) -> Option<Result<Vec<LogOperation>, FetchError>> {
         None
     }
 }
@@ -71,7 +71,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let (mut executor, mut calling) = CallingExecutor::new(Rejecting, link, setup);
     let permit = HeldRuns::default().permit().unwrap();
     executor.begin_epoch(Takeover::default(), None, permit).await;
-    executor.handle(Event::Committed(vec![Operation {
+    executor.handle(Event::Committed(vec![LogOperation {
         index: OperationIndex(1),
         term: Term(1),
         running_hash: 0,

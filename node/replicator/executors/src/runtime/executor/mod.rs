@@ -13,7 +13,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::WhyRefused;
+use raftlog_replicate_log::QueryRejectionKind;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -350,7 +350,9 @@ impl Executor {
         self.metrics.queries.inc();
         if let Err(refused) = self.queries.try_send(query) {
             let busy = "the executor has too many queries: ask again later".to_owned();
-            refused.into_inner().answer(Err(refusal(WhyRefused::Busy, busy)));
+            refused
+                .into_inner()
+                .answer(Err(refusal(QueryRejectionKind::Busy, busy)));
         }
     }
 

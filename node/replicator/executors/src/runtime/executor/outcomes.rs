@@ -4,7 +4,7 @@ use raftlog_proto::v1::{
     ExecutionOutcome, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, ParkingStatus,
 };
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Cause, OperationResult};
+use raftlog_replicate_log::{NotExecutedReason, OperationResult};
 
 use super::{Core, Executor};
 use crate::effect::ExecutorEvent;
@@ -32,7 +32,11 @@ impl Executor {
         let parked = takeover.parked.iter().map(|entry| entry.index);
         let passed = parked.chain(takeover.settled.iter().copied());
         for index in passed.filter(|index| *index > core.executed()) {
-            self.note_cause(index, core.parking().cause(index).unwrap_or(Cause::Unknown), core);
+            self.note_cause(
+                index,
+                core.parking().cause(index).unwrap_or(NotExecutedReason::Unknown),
+                core,
+            );
         }
     }
 
@@ -40,7 +44,9 @@ impl Executor {
     fn note_changes(&mut self, changes: &[Change], core: &impl Core) {
         for change in changes {
             match *change {
-                Change::Parked { ref operation, .. } => self.note_cause(operation.index, Cause::Parked, core),
+                Change::Parked { ref operation, .. } => {
+                    self.note_cause(operation.index, NotExecutedReason::Parked, core)
+                }
                 Change::Executed(index) => self.outcomes.record(index, ExecutionOutcome::Executed),
                 // The executed index may pass it before it is decided.
                 Change::Skipped(index) => self.outcomes.record(index, ExecutionOutcome::Unspecified),
@@ -50,9 +56,9 @@ impl Executor {
     }
 
     /// Records why an operation is not executed, and lets clients learn that before the executed index gets there.
-    pub(super) fn note_cause(&mut self, index: OperationIndex, cause: Cause, core: &impl Core) {
+    pub(super) fn note_cause(&mut self, index: OperationIndex, cause: NotExecutedReason, core: &impl Core) {
         self.outcomes.record(index, cause.into());
-        if index > core.executed() && core.parking().cause(index) != Some(Cause::Unknown) {
+        if index > core.executed() && core.parking().cause(index) != Some(NotExecutedReason::Unknown) {
             self.results.settle(index);
             self.done.push(index);
         }
@@ -76,7 +82,7 @@ impl Executor {
             self.parking_revision = parking.revision();
             self.outcomes
                 .revise(ExecutionOutcome::Parked, |index| match parking.cause(index) {
-                    None | Some(Cause::Unknown) => ExecutionOutcome::Elsewhere,
+                    None | Some(NotExecutedReason::Unknown) => ExecutionOutcome::Elsewhere,
                     Some(cause) => cause.into(),
                 });
         }
@@ -152,28 +158,35 @@ impl Executor {
     fn add_cause(&self, result: &mut OperationResult, core: &impl Core) {
         let remembered = self.outcomes.known().of(result.index.0);
         result.not_executed = match (core.parking().cause(result.index), remembered) {
-            (Some(Cause::Unknown), ExecutionOutcome::Executed) if result.index <= core.executed() => None,
-            (Some(Cause::Unknown), ExecutionOutcome::Skipped) => Some(Cause::Skipped),
+            (Some(NotExecutedReason::Unknown), ExecutionOutcome::Executed)
+                if result.index <= core.executed() =>
+            {
+                None
+            }
+            (Some(NotExecutedReason::Unknown), ExecutionOutcome::Skipped) => Some(NotExecutedReason::Skipped),
             (cause, _) => cause,
         };
         match result.not_executed {
-            Some(Cause::Skipped) => {
+            Some(NotExecutedReason::Skipped) => {
                 result.skipped = Some(true);
                 result.result = None;
             }
-            Some(Cause::Parked | Cause::Dropped) => {
+            Some(NotExecutedReason::Parked | NotExecutedReason::Dropped) => {
                 result.skipped = None;
                 result.result = None;
             }
             // The set would have the operation if any replicator had skipped it.
             None if self.config.executor.can_give_up() => result.skipped = Some(false),
-            Some(Cause::Unknown) | None => {}
+            Some(NotExecutedReason::Unknown) | None => {}
         }
     }
 }
 
 /// Whether the outcome in a result is about to be decided or corrected.
 fn is_premature(result: &OperationResult, parking: &Parking) -> bool {
-    let is_open = matches!(result.not_executed, Some(Cause::Unknown | Cause::Parked));
+    let is_open = matches!(
+        result.not_executed,
+        Some(NotExecutedReason::Unknown | NotExecutedReason::Parked)
+    );
     parking.is_undecided(result.index) || (is_open && parking.awaits_set_for(result.index))
 }

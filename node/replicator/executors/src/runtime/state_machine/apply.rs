@@ -13,7 +13,7 @@ use raftlog_proto::v1::{
     apply_response,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::{Operation, Outputs, QueryRefused, WhyRefused};
+use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, OutputBatch, QueryRejectionKind};
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -60,7 +60,7 @@ struct ApplyStream {
     applied: OperationIndex,
     copying: Copying,
     /// The call of `Outputs`, which ends with the stream.
-    fetching: JoinSet<Result<Outputs, String>>,
+    fetching: JoinSet<Result<OutputBatch, String>>,
     /// Why the state machine must not get the operation after `queued`. The stream ends once the earlier operations are applied.
     withheld: Option<Failure>,
     /// A result that differs from an earlier result of the same operation is worth a log line.
@@ -72,7 +72,7 @@ enum StreamEvent {
     Response(Result<Option<ApplyResponse>, Status>),
     Work(Work),
     Copied(Copied),
-    Fetched(Result<Outputs, String>),
+    Fetched(Result<OutputBatch, String>),
     Request(Option<ToMachine>),
     Query(Query),
 }
@@ -379,7 +379,7 @@ impl ApplyStream {
 }
 
 /// The failure at an operation that a state machine of that version must not get.
-fn why_withheld(version: u32, operation: &Operation) -> Option<Failure> {
+fn why_withheld(version: u32, operation: &LogOperation) -> Option<Failure> {
     if operation.is_erased {
         let message = "the operation was erased, and a state machine needs every operation: start the replicator with --executor none, \
                        and use a consumer, or run the state machine in a new cluster";
@@ -400,7 +400,7 @@ fn operations(operations: Vec<AppliedOperation>) -> ApplyRequest {
     }
 }
 
-fn applied(operation: Operation) -> AppliedOperation {
+fn applied(operation: LogOperation) -> AppliedOperation {
     let plain = AppliedOperation {
         index: operation.index.0,
         term: operation.term.0,
@@ -518,7 +518,7 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
     let result = match timeout(QUERY_MAX, asking).await {
         // The application has restarted since then, and has not caught up.
         Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => Err(refusal(
-            WhyRefused::Busy,
+            QueryRejectionKind::Busy,
             format!(
                 "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
                 response.get_ref().applied_index,
@@ -528,7 +528,7 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
         Ok(Ok(response)) => match response.into_inner().result {
             result if result.len() <= RESULT_BYTES_MAX => Ok(result),
             result => Err(refusal(
-                WhyRefused::TooLong,
+                QueryRejectionKind::TooLong,
                 format!(
                     "the result has {} bytes, but a result may have at most {RESULT_BYTES_MAX}",
                     result.len()
@@ -537,20 +537,20 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
         },
         Ok(Err(status)) => Err(refused(&status)),
         Err(_) => Err(refusal(
-            WhyRefused::Busy,
+            QueryRejectionKind::Busy,
             format!("the state machine did not answer the query within {QUERY_MAX:?}: try again later"),
         )),
     };
     query.answer(result);
 }
 
-fn refused(status: &Status) -> QueryRefused {
+fn refused(status: &Status) -> ExecutorQueryRejection {
     let message = first_line(status.message());
     match status.code() {
-        Code::InvalidArgument => refusal(WhyRefused::Invalid, message),
-        Code::OutOfRange | Code::NotFound => refusal(WhyRefused::OutOfRange, message),
+        Code::InvalidArgument => refusal(QueryRejectionKind::Invalid, message),
+        Code::OutOfRange | Code::NotFound => refusal(QueryRejectionKind::OutOfRange, message),
         code => refusal(
-            WhyRefused::Busy,
+            QueryRejectionKind::Busy,
             format!("the state machine could not answer the query: {code}: {message}"),
         ),
     }
@@ -564,7 +564,7 @@ mod tests {
 
     #[test]
     fn a_state_machine_gets_no_stub() {
-        let mut operation = Operation {
+        let mut operation = LogOperation {
             index: OperationIndex(7),
             term: Term(1),
             running_hash: 0,

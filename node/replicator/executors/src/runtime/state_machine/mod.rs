@@ -19,7 +19,7 @@ use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::WhyRefused;
+use raftlog_replicate_log::QueryRejectionKind;
 use raftlog_text::root_cause;
 use raftlog_time::{Backoff, UnixMicros, jitter};
 use tokio::sync::{mpsc, watch};
@@ -320,7 +320,7 @@ fn described(url: &str, failure: &Failure) -> String {
 fn refuse_query(query: Query) {
     let why =
         "the state machine of this node is not connected: ask another node, or try again later".to_owned();
-    query.answer(Err(refusal(WhyRefused::Busy, why)));
+    query.answer(Err(refusal(QueryRejectionKind::Busy, why)));
 }
 
 /// The first line of a message from a user's application, for log lines and statuses.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_proto::v1::StateMachineOutputsRequest;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, Outputs};
+use raftlog_replicate_log::{LogOperation, OutputBatch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -22,7 +22,7 @@ pub(super) fn last(version: u32, last_output: u64) -> u64 {
 }
 
 /// Whether a state machine of that version must not get the operation, because it would take an output for a client's command.
-pub(super) fn is_withheld(version: u32, operation: &Operation) -> bool {
+pub(super) fn is_withheld(version: u32, operation: &LogOperation) -> bool {
     let attributes = operation.attributes.as_ref();
     version < VERSION && attributes.is_some_and(|attributes| attributes.submitter.is_state_machine())
 }
@@ -37,10 +37,13 @@ pub(super) fn too_old(version: u32, index: OperationIndex) -> Failure {
 }
 
 /// Fetches the outputs that follow the number `after`. The error is one line.
-pub(super) async fn fetch(mut client: StateMachineClient<Channel>, after: u64) -> Result<Outputs, String> {
+pub(super) async fn fetch(
+    mut client: StateMachineClient<Channel>,
+    after: u64,
+) -> Result<OutputBatch, String> {
     let asking = client.outputs(StateMachineOutputsRequest { after });
     match timeout(FETCH_MAX, asking).await {
-        Ok(Ok(response)) => Ok(Outputs::new(after, response.into_inner().outputs)),
+        Ok(Ok(response)) => Ok(OutputBatch::new(after, response.into_inner().outputs)),
         Ok(Err(status)) => Err(format!(
             "Outputs failed: {}: {}",
             status.code(),

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raftlog_chunk::REWRITTEN_BYTES_MAX;
 use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
+use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::{Disk, DiskError, Op, OpId, OpenError, Outcome};
 
 use super::durable_state::{DurableState, Sealed};
@@ -55,7 +55,7 @@ impl Task {
 }
 
 /// A read and its result, which is empty if the chunk was dropped meanwhile.
-pub(super) type Finished = (Read, Result<Vec<Operation>, DamagedChunk>);
+pub(super) type Finished = (Read, Result<Vec<LogOperation>, DamagedChunk>);
 
 #[derive(Debug)]
 pub(super) struct Chunks {

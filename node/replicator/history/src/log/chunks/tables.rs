@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use raftlog_chunk::{ChunkBlock, ChunkCorruption, ChunkHeader, ChunkTablePage, HEADER_BYTES_MAX};
 use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_replicate_log::{ChunkRange, Operation};
+use raftlog_replicate_log::{ChunkRange, LogOperation};
 
 use super::damaged::{Problem, check_head};
 use super::manifest::ErasureManifest;
@@ -28,7 +28,7 @@ pub(super) enum Part {
 pub(super) enum Found {
     Next(Part),
     /// At least one operation.
-    Operations(Vec<Operation>),
+    Operations(Vec<LogOperation>),
 }
 
 impl Part {
@@ -110,7 +110,7 @@ fn operations_for(
     read: Read,
     blocks: &[ChunkBlock],
     mut stored: Bytes,
-) -> Result<Vec<Operation>, ChunkCorruption> {
+) -> Result<Vec<LogOperation>, ChunkCorruption> {
     let mut operations = Vec::new();
     let mut weight = 0;
     for block in blocks {

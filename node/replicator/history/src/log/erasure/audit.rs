@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::ChunkRange;
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_storage::{DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
 
 use crate::effect::{Effects, LogEffect, LogNotice};
@@ -42,7 +42,7 @@ pub(in crate::log) struct ErasureAudit {
     /// An operation of the current chunk.
     position: OperationIndex,
     /// The erasures of this walk so far.
-    mask: Arc<Mask>,
+    mask: Arc<ErasureMask>,
     /// The number of subjects, prefixes and indexes that this walk has collected.
     selectors: usize,
     /// Where the next walk begins, once this one collects no more.
@@ -68,7 +68,7 @@ enum AuditStep {
 #[derive(Debug)]
 pub(in crate::log) struct InspectedChunk {
     /// Its `$erase` operations. The chunk itself has obeyed them since it was sealed.
-    erasures: Vec<Erasure>,
+    erasures: Vec<ErasureSelection>,
     /// Its new bytes, unless it obeys the mask already.
     rewritten: Option<Bytes>,
     /// The file that obeys the mask.
@@ -82,7 +82,7 @@ pub(in crate::log) fn inspect(
     chunk: ChunkRange,
     owner: MemberId,
     bytes: &Bytes,
-    mask: &Mask,
+    mask: &ErasureMask,
 ) -> Result<InspectedChunk, Problem> {
     let (head, blocks) = raftlog_chunk::verify(bytes)?;
     check_head(&head, owner, chunk)?;
@@ -95,7 +95,7 @@ pub(in crate::log) fn inspect(
             .collect::<Result<Vec<_>, _>>()?;
         has_erased_data |= mask.apply(&mut operations);
         has_stubs |= operations.iter().any(|operation| operation.is_erased);
-        erasures.extend(operations.iter().filter_map(Erasure::of));
+        erasures.extend(operations.iter().filter_map(ErasureSelection::of));
     }
     let rewritten = if has_erased_data {
         raftlog_chunk::rewrite(bytes, mask)?
@@ -129,7 +129,7 @@ impl ErasureAudit {
     }
 
     /// Makes the remaining suspects of this walk obey an erasure.
-    pub(super) fn collect(&mut self, erasure: &Erasure) {
+    pub(super) fn collect(&mut self, erasure: &ErasureSelection) {
         if erasure.may_select_in(self.suspects.first, self.suspects.last) {
             Arc::make_mut(&mut self.mask).add(erasure);
             self.selectors += erasure.subjects.len() + erasure.prefixes.len() + erasure.indexes.len();
@@ -137,7 +137,7 @@ impl ErasureAudit {
     }
 
     /// The erasures that this walk has found so far.
-    pub(in crate::log) fn mask(&self) -> &Mask {
+    pub(in crate::log) fn mask(&self) -> &ErasureMask {
         &self.mask
     }
 

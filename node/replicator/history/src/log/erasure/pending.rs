@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::Operation;
-use raftlog_replicate_log::erasure::{Erasure, Mask};
+use raftlog_replicate_log::LogOperation;
+use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 
 #[derive(Debug, Default)]
 pub(in crate::log) struct Pending {
-    uncommitted: BTreeMap<OperationIndex, Erasure>,
-    committed: BTreeMap<OperationIndex, Arc<Erasure>>,
+    uncommitted: BTreeMap<OperationIndex, ErasureSelection>,
+    committed: BTreeMap<OperationIndex, Arc<ErasureSelection>>,
     /// The mask of `committed`. A pass shares it with another thread.
-    mask: Arc<Mask>,
+    mask: Arc<ErasureMask>,
 }
 
 impl Pending {
     /// Takes the next operation of the log.
     #[inline]
-    pub(in crate::log) fn note(&mut self, operation: &Operation) {
-        if let Some(erasure) = Erasure::of(operation) {
+    pub(in crate::log) fn note(&mut self, operation: &LogOperation) {
+        if let Some(erasure) = ErasureSelection::of(operation) {
             self.uncommitted.insert(operation.index, erasure);
         }
     }
@@ -56,7 +56,10 @@ impl Pending {
     }
 
     /// The committed erasures up to this index.
-    pub(in crate::log) fn through(&self, index: OperationIndex) -> impl Iterator<Item = &Arc<Erasure>> {
+    pub(in crate::log) fn through(
+        &self,
+        index: OperationIndex,
+    ) -> impl Iterator<Item = &Arc<ErasureSelection>> {
         self.committed.range(..=index).map(|(_, erasure)| erasure)
     }
 
@@ -64,7 +67,7 @@ impl Pending {
         (self.committed.len() + self.uncommitted.len()) as u64
     }
 
-    pub(in crate::log) fn mask(&self) -> &Arc<Mask> {
+    pub(in crate::log) fn mask(&self) -> &Arc<ErasureMask> {
         &self.mask
     }
 }

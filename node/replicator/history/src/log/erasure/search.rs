@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftlog_replicate_log::ChunkRange;
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 
 /// A search whose result belongs to [`Log::searched`](crate::Log::searched).
 #[derive(Debug)]
 pub struct Search {
-    pub(crate) erasures: Vec<Arc<Erasure>>,
+    pub(crate) erasures: Vec<Arc<ErasureSelection>>,
     /// All chunks, the oldest first.
     pub(crate) chunks: Vec<ChunkRange>,
 }
@@ -24,7 +24,7 @@ impl Search {
     }
 
     /// The chunks in which an erasure may select operations, whatever their subjects are.
-    pub(crate) fn in_range(&self, erasure: &Erasure) -> Vec<ChunkRange> {
+    pub(crate) fn in_range(&self, erasure: &ErasureSelection) -> Vec<ChunkRange> {
         let earlier = self.chunks.partition_point(|chunk| chunk.last.0 < erasure.from);
         let overlapping = self.chunks[earlier..]
             .iter()

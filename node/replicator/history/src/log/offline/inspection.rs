@@ -1,7 +1,7 @@
 //! Reads the directory of a replicator without changing it.
 
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::{ChunkRange, Operation, OperationPosition};
+use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk, DiskError, Op, Outcome};
 use rand::SeedableRng as _;
@@ -98,7 +98,7 @@ impl<'a> OfflineHistory<'a> {
         &mut self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<Operation>, OfflineError> {
+    ) -> Result<Vec<LogOperation>, OfflineError> {
         let last = last.min(self.commit());
         if first <= self.base() || first > last {
             return Ok(Vec::new());

@@ -5,8 +5,8 @@ mod shared;
 
 use raftlog_chunk::{ChunkBlock, ChunkBuilder, ChunkCorruption};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_replicate_log::erasure::Erasure;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::erasure::ErasureSelection;
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions, retain_all};
 use raftlog_time::UnixMicros;
@@ -59,7 +59,7 @@ impl Log {
         &mut self,
         disk: &mut dyn Disk,
         first: OperationIndex,
-    ) -> Result<Vec<Operation>, OfflineError> {
+    ) -> Result<Vec<LogOperation>, OfflineError> {
         self.read_range_now(disk, first, self.commit.index)
     }
 
@@ -68,7 +68,7 @@ impl Log {
         disk: &mut dyn Disk,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<Operation>, OfflineError> {
+    ) -> Result<Vec<LogOperation>, OfflineError> {
         let read = Read {
             purpose: Some(Purpose::Fetch(1)),
             first,
@@ -83,7 +83,7 @@ impl Log {
     }
 
     /// Executes all pending operations, and returns the result of a read among them.
-    fn run_now(&mut self, disk: &mut dyn Disk) -> Result<Vec<Operation>, OfflineError> {
+    fn run_now(&mut self, disk: &mut dyn Disk) -> Result<Vec<LogOperation>, OfflineError> {
         let mut found = Vec::new();
         while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
             for event in self.disk_done(id, disk.execute(&op))? {
@@ -126,12 +126,12 @@ impl DirectoryWriter {
     }
 
     /// Adds the next operation.
-    pub fn push(&mut self, disk: &mut dyn Disk, operation: Operation) -> Result<(), OfflineError> {
+    pub fn push(&mut self, disk: &mut dyn Disk, operation: LogOperation) -> Result<(), OfflineError> {
         if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
             self.attributes_from = operation.index;
         }
         self.last_time = TimedPosition::of(&operation).time;
-        if Erasure::of(&operation).is_some() {
+        if ErasureSelection::of(&operation).is_some() {
             self.last_erasure = operation.index;
         }
         self.builder.push(operation)?;
@@ -142,7 +142,7 @@ impl DirectoryWriter {
     pub fn push_block(
         &mut self,
         disk: &mut dyn Disk,
-        operations: &[Operation],
+        operations: &[LogOperation],
         block: ChunkBlock,
         stored: &[u8],
     ) -> Result<(), OfflineError> {
@@ -154,7 +154,7 @@ impl DirectoryWriter {
         if let Some(last) = operations.last() {
             self.last_time = TimedPosition::of(last).time;
         }
-        if let Some(erasure) = operations.iter().rfind(|it| Erasure::of(it).is_some()) {
+        if let Some(erasure) = operations.iter().rfind(|it| ErasureSelection::of(it).is_some()) {
             self.last_erasure = erasure.index;
         }
         self.builder.end_block()?;

@@ -7,7 +7,7 @@
 
 use raftlog_chunk::ChunkBuilder;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::erasure::Erasure;
+use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk, FileName, Op, Outcome};
@@ -181,7 +181,7 @@ fn last_erasure(
             let operations = old.read_intact(first, last)?;
             let Some(end) = operations.last() else { break };
             first = end.index + 1;
-            let erasure = operations.iter().rfind(|it| Erasure::of(it).is_some());
+            let erasure = operations.iter().rfind(|it| ErasureSelection::of(it).is_some());
             found = erasure.map(|erasure| erasure.index).or(found);
         }
     }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -26,7 +26,7 @@ impl Source for Counted<'_> {
 }
 
 /// A log and its file.
-fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<Operation>, Vec<u8>) {
+fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<LogOperation>, Vec<u8>) {
     let mut log = Vec::new();
     let mut table = Table::after(OperationPosition::default());
     for _ in 0..operations {

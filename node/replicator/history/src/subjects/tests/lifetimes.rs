@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicate_log::{Operation, OperationPosition};
+use raftlog_replicate_log::{LogOperation, OperationPosition};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
@@ -29,7 +29,7 @@ const LONG: Duration = Duration::from_secs(30);
 /// All operations are committed.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    pub(super) operations: Vec<Operation>,
+    pub(super) operations: Vec<LogOperation>,
     pub(super) dropped: usize,
     /// The number of reads so far.
     pub(super) reads: usize,
@@ -53,7 +53,7 @@ impl History {
     fn position(&self, count: usize) -> OperationPosition {
         self.operations[..count]
             .last()
-            .map(Operation::position)
+            .map(LogOperation::position)
             .unwrap_or_default()
     }
 }
@@ -134,7 +134,7 @@ impl CommittedLog for Served {
         from: OperationIndex,
         to: OperationIndex,
         _: usize,
-    ) -> Result<Vec<Operation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, ReadError> {
         let _busy = self.busy.lock().await;
         let delay = self.log.lock().unwrap().delay;
         if delay.is_zero() {
@@ -152,7 +152,7 @@ impl CommittedLog for Served {
         Ok(log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec())
     }
 
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError> {
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError> {
         Ok(self.fetch(index, index, 1).await?.pop())
     }
 

@@ -7,7 +7,7 @@ mod reader;
 
 use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -16,8 +16,8 @@ use super::filter::InvalidFilter;
 use super::{Direction, Filter, Found, SearchRange};
 
 /// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
-fn append(log: &mut Vec<Operation>, subject: &str, random: &mut ChaCha8Rng) {
-    log.push(Operation {
+fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
+    log.push(LogOperation {
         index: OperationIndex(log.len() as u64 + 1),
         term: Term(1),
         running_hash: random.random(),
@@ -90,7 +90,7 @@ impl Question {
     }
 
     /// Checks an answer. Returns whether it names the matches.
-    fn check(&self, found: &Found, log: &[Operation]) -> bool {
+    fn check(&self, found: &Found, log: &[LogOperation]) -> bool {
         let start = self.range.at(0);
         let filter = self.filter();
         assert!(

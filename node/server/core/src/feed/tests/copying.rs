@@ -5,11 +5,14 @@ use std::time::Duration;
 use raftlog_application::consensus::Log;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_replicate_log::Operation;
+use raftlog_replicate_log::LogOperation;
 use raftlog_time::Time;
 
 use super::{cluster, empty_position, log, view};
-use crate::api::{CopyRequest, HistoryState, OperationPosition, Position, Progress, StreamEnd, ToReplicator};
+use crate::api::{
+    CopyRequest, HistoryState, OperationPosition, ReplicatorPosition, ReplicatorProgress, StreamEnd,
+    ToReplicator,
+};
 use crate::feed::{Feed, HistoryView, Step, View};
 
 struct Copier {
@@ -39,7 +42,7 @@ impl Copier {
     fn connect(&mut self) {
         self.feed.closed();
         self.feed.opened();
-        self.feed.position(Position {
+        self.feed.position(ReplicatorPosition {
             retain_all: true,
             ..empty_position()
         });
@@ -76,7 +79,7 @@ impl Copier {
     }
 
     fn answer(&mut self, request: &CopyRequest, indexes: impl IntoIterator<Item = u64>) {
-        let operation = |index| Operation {
+        let operation = |index| LogOperation {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 0,
@@ -92,7 +95,7 @@ impl Copier {
     }
 
     fn confirm(&mut self, index: u64) {
-        self.feed.progress(Progress {
+        self.feed.progress(ReplicatorProgress {
             last_index: OperationIndex(index),
             commit_index: OperationIndex(index),
             ..self.feed.reported_progress()
@@ -202,7 +205,7 @@ fn a_submission_may_take_many_answers_before_it_is_committed() {
         copier.answer(&requests[0], [index]);
         requests = copier.poll();
         assert_eq!(copier.fed.last(), Some(&index));
-        copier.feed.progress(Progress {
+        copier.feed.progress(ReplicatorProgress {
             last_index: OperationIndex(index),
             ..copier.feed.reported_progress()
         });

@@ -1,7 +1,7 @@
 //! Operations and commit indexes that are sent to a replicator.
 
 use super::{connected, empty_position, log, operation, push, started, view};
-use crate::api::{Progress, ToReplicator};
+use crate::api::{ReplicatorProgress, ToReplicator};
 use crate::feed::{Step, View};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicate_log::PackedOperations;
@@ -80,9 +80,9 @@ fn bytes_in_flight_are_limited_until_the_replicator_reports_progress() {
     }
     let (mut feed, steps) = started(empty_position(), &log, OperationIndex(12));
     assert_eq!(steps.len(), 1 + 4, "the start and four messages of 1 MiB");
-    feed.progress(Progress {
+    feed.progress(ReplicatorProgress {
         last_index: OperationIndex(2),
-        ..Progress::default()
+        ..ReplicatorProgress::default()
     });
     assert_eq!(feed.poll(view(&log, OperationIndex(12))).len(), 2);
 }

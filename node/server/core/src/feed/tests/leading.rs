@@ -3,7 +3,7 @@
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::{empty_position, log, operation_at, position, started, view};
-use crate::api::{Position, Progress, ToReplicator};
+use crate::api::{ReplicatorPosition, ReplicatorProgress, ToReplicator};
 use crate::feed::{Step, View};
 
 /// The term and the mark of each [`ToReplicator::Leading`].
@@ -16,8 +16,8 @@ fn leading_messages(steps: &[Step]) -> Vec<(Option<Term>, OperationIndex)> {
 }
 
 /// The progress of a replicator that has received five operations.
-fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progress {
-    Progress {
+fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> ReplicatorProgress {
+    ReplicatorProgress {
         history: None,
         last_index: OperationIndex(5),
         commit_index: OperationIndex(5),
@@ -35,7 +35,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progr
 #[test]
 fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached() {
     let log = log(5);
-    let on_leader = Position {
+    let on_leader = ReplicatorPosition {
         on_leader: true,
         ..empty_position()
     };
@@ -88,7 +88,7 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
 #[test]
 fn only_operations_executed_in_the_leaders_own_term_are_marked() {
     let log = log(5);
-    let on_leader = Position {
+    let on_leader = ReplicatorPosition {
         on_leader: true,
         ..position(
             operation_at(&log, OperationIndex(5)),

@@ -13,7 +13,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
 use super::{Feed, Step, View};
-use crate::api::{OperationPosition, Position};
+use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
 fn log(operations: u64) -> Log {
@@ -85,8 +85,8 @@ fn cluster(raw: u64) -> ClusterId {
 }
 
 /// The position of a replicator that has executed all operations that it knows to be committed.
-fn position(last: OperationPosition, commit: OperationPosition) -> Position {
-    Position {
+fn position(last: OperationPosition, commit: OperationPosition) -> ReplicatorPosition {
+    ReplicatorPosition {
         has_promised: false,
         directory_level: None,
         cluster_id: Some(cluster(1)),
@@ -105,12 +105,12 @@ fn position(last: OperationPosition, commit: OperationPosition) -> Position {
     }
 }
 
-fn empty_position() -> Position {
+fn empty_position() -> ReplicatorPosition {
     position(OperationPosition::default(), OperationPosition::default())
 }
 
 /// A feed whose replicator has sent this position.
-fn connected(position: Position) -> Feed {
+fn connected(position: ReplicatorPosition) -> Feed {
     let mut feed = Feed::new(cluster(1));
     feed.opened();
     feed.position(position);
@@ -118,7 +118,7 @@ fn connected(position: Position) -> Feed {
 }
 
 /// A feed whose replicator has sent its position, and its first steps.
-fn started(position: Position, log: &Log, committed: OperationIndex) -> (Feed, Vec<Step>) {
+fn started(position: ReplicatorPosition, log: &Log, committed: OperationIndex) -> (Feed, Vec<Step>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));
     (feed, steps)

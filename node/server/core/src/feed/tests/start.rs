@@ -9,7 +9,9 @@ use super::{
     cluster, connected, empty_position, log, operation, operation_at, other_operation, position, push,
     started, view,
 };
-use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, StreamEnd, ToReplicator};
+use crate::api::{
+    OperationPosition, ReplicatorPosition, ReplicatorStartAction, StateSnapshot, StreamEnd, ToReplicator,
+};
 use crate::feed::{Step, View};
 use crate::snapshot::{Contents, Origin};
 
@@ -36,7 +38,7 @@ fn view_with_snapshot(log: &Log, index: u64) -> View<'_> {
     }
 }
 
-fn start_action(steps: &[Step]) -> Option<StartAction> {
+fn start_action(steps: &[Step]) -> Option<ReplicatorStartAction> {
     steps.iter().find_map(|step| match step {
         Step::Send(ToReplicator::Start { action, .. }) => Some(*action),
         _ => None,
@@ -50,7 +52,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
         (
             "empty",
             empty_position(),
-            StartAction::ResumeFrom(OperationIndex(1)),
+            ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
         ),
         (
             "shorter log",
@@ -58,7 +60,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
                 operation_at(&log, OperationIndex(3)),
                 operation_at(&log, OperationIndex(2)),
             ),
-            StartAction::ResumeFrom(OperationIndex(4)),
+            ReplicatorStartAction::ResumeFrom(OperationIndex(4)),
         ),
         (
             "equal log",
@@ -66,7 +68,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
                 operation_at(&log, OperationIndex(5)),
                 operation_at(&log, OperationIndex(5)),
             ),
-            StartAction::ResumeFrom(OperationIndex(6)),
+            ReplicatorStartAction::ResumeFrom(OperationIndex(6)),
         ),
         (
             "other uncommitted operations",
@@ -74,7 +76,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
                 other_operation(OperationIndex(4)),
                 operation_at(&log, OperationIndex(2)),
             ),
-            StartAction::CutTo(OperationIndex(2)),
+            ReplicatorStartAction::TruncateTo(OperationIndex(2)),
         ),
         (
             "more uncommitted operations",
@@ -82,7 +84,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
                 other_operation(OperationIndex(9)),
                 operation_at(&log, OperationIndex(2)),
             ),
-            StartAction::CutTo(OperationIndex(2)),
+            ReplicatorStartAction::TruncateTo(OperationIndex(2)),
         ),
         (
             "more committed operations",
@@ -90,18 +92,18 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
                 other_operation(OperationIndex(9)),
                 other_operation(OperationIndex(8)),
             ),
-            StartAction::WaitUntil(OperationIndex(8)),
+            ReplicatorStartAction::WaitUntil(OperationIndex(8)),
         ),
         (
             "needs a state that the leader has not sent to this new member",
-            Position {
+            ReplicatorPosition {
                 needs_state: true,
                 ..position(
                     other_operation(OperationIndex(9)),
                     other_operation(OperationIndex(8)),
                 )
             },
-            StartAction::WaitUntil(OperationIndex(8)),
+            ReplicatorStartAction::WaitUntil(OperationIndex(8)),
         ),
     ];
     for (name, position, action) in cases {
@@ -119,7 +121,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
 #[test]
 fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log() {
     let log = log(5);
-    let lost = Position {
+    let lost = ReplicatorPosition {
         needs_state: true,
         ..position(
             operation_at(&log, OperationIndex(5)),
@@ -128,7 +130,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     };
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
-    let restore = StartAction::Restore(StateSnapshot {
+    let restore = ReplicatorStartAction::Restore(StateSnapshot {
         position: operation_at(&log, OperationIndex(3)),
         size: 4,
     });
@@ -143,7 +145,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     let action = start_action(&feed.poll(view_with_snapshot));
     assert_eq!(
         action,
-        Some(StartAction::ResumeFrom(OperationIndex(6))),
+        Some(ReplicatorStartAction::ResumeFrom(OperationIndex(6))),
         "no operation is fed again"
     );
 
@@ -164,7 +166,7 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
         (4, 0, true),
         (5, 0, false),
     ] {
-        let mut feed = connected(Position {
+        let mut feed = connected(ReplicatorPosition {
             needs_state: true,
             first_index: OperationIndex(first_index),
             ..position(
@@ -175,7 +177,7 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
         let action = start_action(&feed.poll(view_with_snapshot(&log, snapshot)));
         assert_eq!(
             (
-                action == Some(StartAction::WaitUntil(OperationIndex(5))),
+                action == Some(ReplicatorStartAction::WaitUntil(OperationIndex(5))),
                 feed.waits_for_snapshot()
             ),
             (waits, waits),
@@ -216,7 +218,7 @@ fn entries_read_for_comparison_are_not_fed() {
                 fed.extend(operations.unpack().iter().map(|operation| operation.index));
             }
             Step::Send(ToReplicator::Start { action, .. }) => {
-                assert_eq!(action, StartAction::CutTo(OperationIndex(3)));
+                assert_eq!(action, ReplicatorStartAction::TruncateTo(OperationIndex(3)));
             }
             other => panic!("{other:?}"),
         }
@@ -227,7 +229,7 @@ fn entries_read_for_comparison_are_not_fed() {
 #[test]
 fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused() {
     let log = log(5);
-    let foreign = Position {
+    let foreign = ReplicatorPosition {
         cluster_id: Some(cluster(2)),
         ..empty_position()
     };
@@ -264,7 +266,7 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
         &log,
         OperationIndex(2),
     );
-    let action = StartAction::WaitUntil(OperationIndex(3));
+    let action = ReplicatorStartAction::WaitUntil(OperationIndex(3));
     assert_eq!(
         steps,
         [Step::Send(ToReplicator::Start {
@@ -302,7 +304,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
             steps = feed.poll(view(&log, OperationIndex(5)));
         }
     }
-    let action = StartAction::CutTo(OperationIndex(2));
+    let action = ReplicatorStartAction::TruncateTo(OperationIndex(2));
     let start = Step::Send(ToReplicator::Start {
         action,
         commit: OperationIndex(5),
