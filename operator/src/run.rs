@@ -7,8 +7,8 @@ use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::ShutdownSignals;
-use raftlog_telemetry::http::{self, Probe, ProbeResult};
-use raftlog_telemetry::logging::Logging;
+use raftlog_telemetry::http::{self, HealthProbe, ProbeResult};
+use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::process;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use crate::flags::Flags;
 use crate::lease::Election;
 
 /// Runs until a signal arrives. Any other end is an error.
-pub(crate) async fn run(flags: Flags, logging: &Logging) -> anyhow::Result<()> {
+pub(crate) async fn run(flags: Flags, logging: &LoggingHandle) -> anyhow::Result<()> {
     let mut signals =
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // Several providers are linked, so the default provider has to be selected.
@@ -83,11 +83,11 @@ impl Leadership {
         };
         match ready {
             Ok(state) => ProbeResult {
-                yes: true,
+                is_ok: true,
                 why: format!("ready: {state}"),
             },
             Err(why) => ProbeResult {
-                yes: false,
+                is_ok: false,
                 why: format!("not ready: {why:#}"),
             },
         }
@@ -133,7 +133,7 @@ async fn lead(
 
 fn serve_http(
     flags: &Flags,
-    logging: &Logging,
+    logging: &LoggingHandle,
     mut registry: Registry,
     leadership: Arc<Leadership>,
 ) -> anyhow::Result<impl Future<Output = ()> + use<>> {
@@ -151,7 +151,7 @@ struct OperatorProbe {
     leadership: Arc<Leadership>,
 }
 
-impl Probe for OperatorProbe {
+impl HealthProbe for OperatorProbe {
     fn ready(&self) -> ProbeResult {
         self.leadership.answer(Instant::now())
     }
@@ -195,7 +195,7 @@ mod tests {
         };
         let answer = || {
             let answer = leadership.answer(Instant::now());
-            (answer.yes, answer.why)
+            (answer.is_ok, answer.why)
         };
         assert_eq!(
             answer(),

@@ -12,8 +12,8 @@ use raftlog_health::{
     DeliverConsumerStats, DeliverProblem, DeliverProblemKind, DeliverStatus, EndpointState, ObservedConsumer,
 };
 use raftlog_proto::reason;
-use raftlog_telemetry::http::{Probe, ProbeResult};
-use raftlog_telemetry::lines::Lines;
+use raftlog_telemetry::http::{HealthProbe, ProbeResult};
+use raftlog_telemetry::lines::LogLineQueue;
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
@@ -40,7 +40,7 @@ struct PushMonitorState {
 
 impl PushWorkerMonitor {
     /// For the consumer with this name. The metrics include those of the log's `lines`.
-    pub fn new(consumer: &str, lines: &Lines) -> Self {
+    pub fn new(consumer: &str, lines: &LogLineQueue) -> Self {
         let metrics = PushWorkerMetrics::default();
         let mut registry = Registry::default();
         metrics.register(&mut registry);
@@ -180,11 +180,11 @@ impl PushWorkerMonitor {
     }
 }
 
-impl Probe for PushWorkerMonitor {
+impl HealthProbe for PushWorkerMonitor {
     fn ready(&self) -> ProbeResult {
         let problem = self.current().problem;
         ProbeResult {
-            yes: problem.is_none(),
+            is_ok: problem.is_none(),
             why: problem.map_or_else(|| "ok".to_owned(), |problem| problem.message),
         }
     }
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     fn monitor() -> PushWorkerMonitor {
-        PushWorkerMonitor::new("a", &Lines::to(std::io::sink()).unwrap())
+        PushWorkerMonitor::new("a", &LogLineQueue::to(std::io::sink()).unwrap())
     }
 
     #[test]

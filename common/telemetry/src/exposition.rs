@@ -13,14 +13,14 @@ const PREFIX: &str = "raftlog_";
 
 /// A format of metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum MetricsFormat {
     /// The text format of Prometheus, which every reader understands.
     Text,
     /// `OpenMetrics`.
     OpenMetrics,
 }
 
-impl Format {
+impl MetricsFormat {
     /// The format for a request with this header `Accept`: `OpenMetrics` if the reader accepts it, and does not prefer plain text.
     pub fn accepted(accept: &str) -> Self {
         let open_metrics = quality(accept, "application/openmetrics-text");
@@ -31,7 +31,7 @@ impl Format {
         }
     }
 
-    /// The header `Content-Type` of the answer.
+    /// The header `Content-Type` of the response.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Text => "text/plain; version=0.0.4; charset=utf-8",
@@ -61,7 +61,7 @@ pub fn name(registered: &str) -> Cow<'_, str> {
 }
 
 /// All metrics of a registry.
-pub fn encode(registry: &Registry, format: Format) -> Result<String, fmt::Error> {
+pub fn encode(registry: &Registry, format: MetricsFormat) -> Result<String, fmt::Error> {
     let mut encoded = String::new();
     text::encode_registry(&mut encoded, registry)?;
     // A metric may be written twice, under two names.
@@ -80,7 +80,7 @@ pub fn encode(registry: &Registry, format: Format) -> Result<String, fmt::Error>
 
 /// A metric with all its labels.
 #[derive(Debug)]
-struct Family<'a> {
+struct MetricFamily<'a> {
     name: &'a str,
     help: &'a str,
     /// The type, and the unit if any.
@@ -91,11 +91,11 @@ struct Family<'a> {
 }
 
 /// Reads the lines of [`text::encode_registry`]: those of a family begin with its help.
-fn families(encoded: &str) -> Vec<Family<'_>> {
-    let mut families: Vec<Family<'_>> = Vec::new();
+fn families(encoded: &str) -> Vec<MetricFamily<'_>> {
+    let mut families: Vec<MetricFamily<'_>> = Vec::new();
     for line in encoded.lines() {
         if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {
-            families.push(Family {
+            families.push(MetricFamily {
                 name,
                 help,
                 kind: "unknown",
@@ -116,18 +116,18 @@ fn families(encoded: &str) -> Vec<Family<'_>> {
     families
 }
 
-impl Family<'_> {
-    fn write(&self, name: &str, format: Format, out: &mut String) -> fmt::Result {
+impl MetricFamily<'_> {
+    fn write(&self, name: &str, format: MetricsFormat, out: &mut String) -> fmt::Result {
         // The text format names a metric as its samples.
         let (suffix, kind) = match (format, self.kind) {
-            (Format::Text, "counter") => ("_total", "counter"),
-            (Format::Text, "info") => ("_info", "gauge"),
-            (Format::Text, "unknown") => ("", "untyped"),
+            (MetricsFormat::Text, "counter") => ("_total", "counter"),
+            (MetricsFormat::Text, "info") => ("_info", "gauge"),
+            (MetricsFormat::Text, "unknown") => ("", "untyped"),
             (_, kind) => ("", kind),
         };
         writeln!(out, "# HELP {name}{suffix} {}", self.help)?;
         writeln!(out, "# TYPE {name}{suffix} {kind}")?;
-        if let (Format::OpenMetrics, Some(unit)) = (format, self.unit) {
+        if let (MetricsFormat::OpenMetrics, Some(unit)) = (format, self.unit) {
             writeln!(out, "# UNIT {name} {unit}")?;
         }
         self.samples
@@ -151,20 +151,23 @@ mod tests {
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,\
                           application/openmetrics-text;version=0.0.1;q=0.4,text/plain;version=1.0.0;q=0.3,*/*;q=0.1";
         for (accept, expected) in [
-            ("", Format::Text),
-            ("*/*", Format::Text),
-            ("text/plain", Format::Text),
-            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", Format::Text),
-            ("application/openmetrics-text;q=0", Format::Text),
-            ("application/openmetrics-text; q=0.2, text/plain", Format::Text),
-            ("application/openmetrics-text", Format::OpenMetrics),
+            ("", MetricsFormat::Text),
+            ("*/*", MetricsFormat::Text),
+            ("text/plain", MetricsFormat::Text),
+            ("text/plain;version=0.0.4;q=1,*/*;q=0.1", MetricsFormat::Text),
+            ("application/openmetrics-text;q=0", MetricsFormat::Text),
+            (
+                "application/openmetrics-text; q=0.2, text/plain",
+                MetricsFormat::Text,
+            ),
+            ("application/openmetrics-text", MetricsFormat::OpenMetrics),
             (
                 "Application/OpenMetrics-Text; version=1.0.0; q=0.9, text/plain; q=0.8",
-                Format::OpenMetrics,
+                MetricsFormat::OpenMetrics,
             ),
-            (prometheus, Format::OpenMetrics),
+            (prometheus, MetricsFormat::OpenMetrics),
         ] {
-            assert_eq!(Format::accepted(accept), expected, "{accept}");
+            assert_eq!(MetricsFormat::accepted(accept), expected, "{accept}");
         }
     }
 
@@ -182,7 +185,7 @@ mod tests {
 
     #[test]
     fn names_get_the_prefix_and_released_names_stay() {
-        let text = encode(&registry(), Format::Text).unwrap();
+        let text = encode(&registry(), MetricsFormat::Text).unwrap();
         let expected = "\
 # HELP raftlog_turns_total Turns.
 # TYPE raftlog_turns_total counter
@@ -212,7 +215,7 @@ raftlog_wait_seconds_bucket{le=\"+Inf\"} 0
 
     #[test]
     fn open_metrics_name_counters_without_their_suffix() {
-        let text = encode(&registry(), Format::OpenMetrics).unwrap();
+        let text = encode(&registry(), MetricsFormat::OpenMetrics).unwrap();
         for part in [
             "# TYPE raftlog_turns counter\nraftlog_turns_total{",
             "# TYPE raft_turns counter\nraft_turns_total{",

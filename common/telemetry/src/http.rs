@@ -20,28 +20,28 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_io_timeout::TimeoutWriter;
 
-use crate::exposition::{self, Format};
+use crate::exposition::{self, MetricsFormat};
 use raftlog_net::address;
 use raftlog_net::listener::{BoundedListener, RequestTimer};
 
 /// A connection is closed if its client reads nothing of a response for this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The answer to a health check, with the reason.
+/// The response to a health check, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeResult {
     /// Whether the check succeeded: status 200 or 503.
-    pub yes: bool,
+    pub is_ok: bool,
     /// The reason, in one line: the body without its newline.
     pub why: String,
 }
 
 /// The state that a process reports over HTTP. The methods are called for each request and must not block.
-pub trait Probe: Send + Sync + 'static {
+pub trait HealthProbe: Send + Sync + 'static {
     /// Whether the process works; if not, a restart may help (`/livez`).
     fn live(&self) -> ProbeResult {
         ProbeResult {
-            yes: true,
+            is_ok: true,
             why: "ok".into(),
         }
     }
@@ -58,7 +58,7 @@ pub trait Probe: Send + Sync + 'static {
     /// Updates gauges that are only computed when the metrics are read.
     fn refresh_metrics(&self) {}
 
-    /// Updates the gauges that have to be asked for. It has to end within a few seconds, because the request waits for it.
+    /// Updates the gauges whose values have to be queried. It has to end within a few seconds, because the request waits for it.
     fn gather_metrics(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async {})
     }
@@ -88,7 +88,7 @@ pub fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, BindError> {
 }
 
 /// Serves until the future is dropped.
-pub async fn serve(listener: BoundedListener, probe: Arc<dyn Probe>) {
+pub async fn serve(listener: BoundedListener, probe: Arc<dyn HealthProbe>) {
     serve_router(listener, router(probe)).await;
 }
 
@@ -112,7 +112,7 @@ async fn serve_connection(
     router: Router,
 ) -> hyper::Result<()> {
     let mut connection = TimeoutWriter::new(connection);
-    connection.set_timeout(Some(PATIENCE));
+    connection.set_timeout(Some(WRITE_TIMEOUT));
     Builder::new()
         .timer(timer)
         .serve_connection(
@@ -122,23 +122,23 @@ async fn serve_connection(
         .await
 }
 
-fn router(probe: Arc<dyn Probe>) -> Router {
+fn router(probe: Arc<dyn HealthProbe>) -> Router {
     Router::new()
         .route(
             "/livez",
-            get(|State(probe): Shared| async move { answer(&probe.live()) }),
+            get(|State(probe): HealthProbeState| async move { probe_response(&probe.live()) }),
         )
         .route(
             "/readyz",
-            get(|State(probe): Shared| async move { answer(&probe.ready()) }),
+            get(|State(probe): HealthProbeState| async move { probe_response(&probe.ready()) }),
         )
         .route(
             "/status",
-            get(|State(probe): Shared| async move { Json(probe.status()) }),
+            get(|State(probe): HealthProbeState| async move { Json(probe.status()) }),
         )
         .route(
             "/metrics",
-            get(|State(probe): Shared, headers: HeaderMap| async move {
+            get(|State(probe): HealthProbeState, headers: HeaderMap| async move {
                 probe.gather_metrics().await;
                 metrics(&*probe, &headers)
             }),
@@ -146,21 +146,21 @@ fn router(probe: Arc<dyn Probe>) -> Router {
         .with_state(probe)
 }
 
-type Shared = State<Arc<dyn Probe>>;
+type HealthProbeState = State<Arc<dyn HealthProbe>>;
 
-fn answer(answer: &ProbeResult) -> Response {
-    let code = if answer.yes {
+fn probe_response(response: &ProbeResult) -> Response {
+    let code = if response.is_ok {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    (code, format!("{}\n", answer.why)).into_response()
+    (code, format!("{}\n", response.why)).into_response()
 }
 
-fn metrics(probe: &dyn Probe, headers: &HeaderMap) -> Response {
+fn metrics(probe: &dyn HealthProbe, headers: &HeaderMap) -> Response {
     let accept = headers.get_all(header::ACCEPT).iter();
     let accept: Vec<&str> = accept.filter_map(|value| value.to_str().ok()).collect();
-    let format = Format::accepted(&accept.join(","));
+    let format = MetricsFormat::accepted(&accept.join(","));
     probe.refresh_metrics();
     match exposition::encode(probe.registry(), format) {
         Ok(text) => {
@@ -184,14 +184,14 @@ mod tests {
     use super::*;
     use raftlog_net::listener::ConnectionLimiter;
 
-    struct Fixed {
+    struct MockHealthProbe {
         registry: Registry,
     }
 
-    impl Probe for Fixed {
+    impl HealthProbe for MockHealthProbe {
         fn ready(&self) -> ProbeResult {
             ProbeResult {
-                yes: false,
+                is_ok: false,
                 why: "no leader".into(),
             }
         }
@@ -205,13 +205,13 @@ mod tests {
         }
     }
 
-    async fn ask(address: SocketAddr, request: &str) -> String {
+    async fn send_request(address: SocketAddr, request: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.shutdown().await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        String::from_utf8(answer).unwrap()
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        String::from_utf8(response).unwrap()
     }
 
     #[tokio::test]
@@ -221,7 +221,7 @@ mod tests {
         let listener = bind("--http-listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let listener = ConnectionLimiter::new(8).bound("http", listener);
-        tokio::spawn(serve(listener, Arc::new(Fixed { registry })));
+        tokio::spawn(serve(listener, Arc::new(MockHealthProbe { registry })));
         for (path, code, body) in [
             ("/livez", 200, "ok\n"),
             ("/readyz", 503, "no leader\n"),
@@ -234,34 +234,38 @@ mod tests {
             ("/metrics", 200, "\nraftlog_turns_total 0\n"),
             ("/nothing", 404, ""),
         ] {
-            let answer = ask(
+            let response = send_request(
                 address,
                 &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"),
             )
             .await;
             assert!(
-                answer.starts_with(&format!("HTTP/1.1 {code} ")),
-                "{path}: {answer}"
+                response.starts_with(&format!("HTTP/1.1 {code} ")),
+                "{path}: {response}"
             );
-            assert!(answer.contains(body), "{path}: {answer}");
+            assert!(response.contains(body), "{path}: {response}");
         }
         let open_metrics = "GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text\r\n\r\n";
-        let answer = ask(address, open_metrics).await;
+        let response = send_request(address, open_metrics).await;
         let content_type = "\r\ncontent-type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n";
         assert!(
-            answer.contains(content_type) && answer.ends_with("\n# EOF\n"),
-            "{answer}"
+            response.contains(content_type) && response.ends_with("\n# EOF\n"),
+            "{response}"
         );
         // After garbage on a connection, the next request is served.
-        ask(address, "\0\x01garbage\r\n\r\n").await;
-        assert!(ask(address, "GET /livez HTTP/1.0\r\n\r\n").await.contains("ok\n"));
+        send_request(address, "\0\x01garbage\r\n\r\n").await;
+        assert!(
+            send_request(address, "GET /livez HTTP/1.0\r\n\r\n")
+                .await
+                .contains("ok\n")
+        );
     }
 
     const REQUEST: &str = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
     /// Far more than the buffers of a socket hold.
     const LONG: usize = 32 << 20;
 
-    /// Serves a port with this many slots. Until the sender is dropped, the paused clock moves only by [`pass`].
+    /// Serves a port with this many slots. Until the sender is dropped, the paused clock moves only by [`advance_clock`].
     async fn port(slots: usize) -> (SocketAddr, std::sync::mpsc::Sender<()>) {
         let (sender, receiver) = std::sync::mpsc::channel();
         tokio::task::spawn_blocking(move || receiver.recv());
@@ -283,7 +287,7 @@ mod tests {
     }
 
     /// Lets seconds pass on the paused clock. Before and after each, the server handles what has arrived.
-    async fn pass(seconds: u32) {
+    async fn advance_clock(seconds: u32) {
         for second in 0..=seconds {
             tokio::time::advance(Duration::from_secs(second.min(1).into())).await;
             for _ in 0..10 {
@@ -300,7 +304,7 @@ mod tests {
     }
 
     /// Sends the rest of a request. Returns whether a response arrives, and not the end of the connection.
-    async fn is_answered(stream: &mut TcpStream, rest: &str) -> bool {
+    async fn gets_response(stream: &mut TcpStream, rest: &str) -> bool {
         // This fails if the server has closed the connection.
         let _ = stream.write_all(rest.as_bytes()).await;
         while let Ok(byte) = stream.read_u8().await {
@@ -324,26 +328,26 @@ mod tests {
                 (50, REQUEST.len() - 1, 12, false),
             ] {
                 let mut stream = connect(address, "").await;
-                assert!(is_first_request || is_answered(&mut stream, REQUEST).await);
-                pass(idle).await;
+                assert!(is_first_request || gets_response(&mut stream, REQUEST).await);
+                advance_clock(idle).await;
                 stream.write_all(&REQUEST.as_bytes()[..sent]).await.unwrap();
-                pass(unfinished).await;
+                advance_clock(unfinished).await;
                 let case = (is_first_request, idle, sent, unfinished);
                 assert_eq!(
-                    is_answered(&mut stream, &REQUEST[sent..]).await,
+                    gets_response(&mut stream, &REQUEST[sent..]).await,
                     expected,
                     "{case:?}"
                 );
             }
         }
         let mut dripping = connect(address, "G").await;
-        pass(6).await;
+        advance_clock(6).await;
         dripping.write_all(b"E").await.unwrap();
-        pass(6).await;
-        assert!(!is_answered(&mut dripping, &REQUEST[2..]).await);
+        advance_clock(6).await;
+        assert!(!gets_response(&mut dripping, &REQUEST[2..]).await);
         let mut slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n").await;
-        pass(210).await;
-        assert!(is_answered(&mut slow, "").await, "a response has no limit");
+        advance_clock(210).await;
+        assert!(gets_response(&mut slow, "").await, "a response has no limit");
     }
 
     #[tokio::test(start_paused = true)]
@@ -351,23 +355,23 @@ mod tests {
         let (address, _clock) = port(4).await;
         let mut silent = connect(address, "").await;
         let mut slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n").await;
-        pass(20).await;
+        advance_clock(20).await;
         let mut unread = connect(address, "GET /long HTTP/1.1\r\nHost: x\r\n\r\n").await;
         let mut idle = connect(address, "").await;
-        assert!(is_answered(&mut idle, REQUEST).await);
-        pass(3).await;
+        assert!(gets_response(&mut idle, REQUEST).await);
+        advance_clock(3).await;
         let mut new = Vec::new();
         for expected in [true, true, false] {
             let mut stream = connect(address, "").await;
-            assert_eq!(is_answered(&mut stream, REQUEST).await, expected);
+            assert_eq!(gets_response(&mut stream, REQUEST).await, expected);
             new.push(stream);
         }
         for displaced in [&mut silent, &mut idle] {
             assert_eq!(displaced.read(&mut [0]).await.unwrap(), 0);
         }
         unread.read_exact(&mut vec![0; LONG]).await.unwrap();
-        pass(200).await;
-        assert!(is_answered(&mut slow, "").await);
+        advance_clock(200).await;
+        assert!(gets_response(&mut slow, "").await);
     }
 
     #[tokio::test(start_paused = true)]
@@ -379,7 +383,7 @@ mod tests {
             .await
             .unwrap();
         let served = tokio::time::timeout(
-            PATIENCE * 2,
+            WRITE_TIMEOUT * 2,
             serve_connection(connection, RequestTimer::default(), router),
         )
         .await;

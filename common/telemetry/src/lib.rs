@@ -5,4 +5,4 @@ pub mod http;
 pub mod lines;
 pub mod logging;
 pub mod process;
-pub mod story;
+pub mod rate_limited_log;

@@ -25,16 +25,16 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 /// Longest wait after a failed write.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
 
-enum Item {
+enum LogQueueItem {
     /// One or more lines, without the last newline.
     Line(String),
     /// Called once all earlier items, and these lines, are flushed.
     Written(Option<String>, Box<dyn FnOnce() + Send>),
 }
 
-/// The progress of the writing thread, for [`Lines::drain`].
+/// The progress of the writing thread, for [`LogLineQueue::drain`].
 #[derive(Default)]
-struct Written {
+struct LogFlushProgress {
     /// Number of items that are processed and flushed.
     lines: Mutex<u64>,
     changed: Condvar,
@@ -42,17 +42,17 @@ struct Written {
 
 /// The queue of lines. Clones share it.
 #[derive(Clone)]
-pub struct Lines {
-    queue: mpsc::Sender<Item>,
+pub struct LogLineQueue {
+    queue: mpsc::Sender<LogQueueItem>,
     queued: Arc<AtomicU64>,
-    written: Arc<Written>,
-    metrics: Metrics,
+    written: Arc<LogFlushProgress>,
+    metrics: LogOutputMetrics,
     reader_is_gone: Arc<AtomicBool>,
-    problem: watch::Receiver<Option<Problem>>,
+    problem: watch::Receiver<Option<LogOutputFailure>>,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct LogOutputMetrics {
         /// Log lines dropped because stdout's reader was too slow
         dropped: Counter<u64, AtomicU64> = "log_lines_dropped",
         /// Writes to stdout that failed; they are retried until they succeed or the reader closes stdout
@@ -60,16 +60,16 @@ raftlog_metrics::declare! {
     }
 }
 
-/// A problem with writing, which holds back all lines.
+/// A write failure, which blocks all lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct LogOutputFailure {
     /// The reason, in one line.
     pub why: String,
     /// Number of consecutive writes that failed.
     pub attempts: u64,
 }
 
-impl Lines {
+impl LogLineQueue {
     /// Writes lines to this process's stdout.
     pub fn stdout() -> io::Result<Self> {
         let stdout = io::stdout();
@@ -90,12 +90,12 @@ impl Lines {
             queue,
             queued: Arc::default(),
             written: Arc::default(),
-            metrics: Metrics::default(),
+            metrics: LogOutputMetrics::default(),
             reader_is_gone: Arc::default(),
             problem,
         };
         let written = Arc::clone(&this.written);
-        let out = Out {
+        let out = BufferedLogOutput {
             writer,
             is_terminal,
             buffer: Vec::with_capacity(BUFFER_BYTES),
@@ -111,7 +111,7 @@ impl Lines {
 
     /// Queues a line (without its newline). If the queue is full, drops and counts the line instead of waiting.
     pub fn try_line(&self, line: String) {
-        match self.queue.try_send(Item::Line(line)) {
+        match self.queue.try_send(LogQueueItem::Line(line)) {
             Ok(()) => self.count_queued(),
             Err(_) => {
                 self.metrics.dropped.inc();
@@ -122,7 +122,7 @@ impl Lines {
     /// Queues a line (without its newline) as soon as there is space, and never drops it.
     pub async fn line(&self, line: String) {
         // Sending cannot fail: the thread runs as long as this queue exists.
-        if self.queue.send(Item::Line(line)).await.is_ok() {
+        if self.queue.send(LogQueueItem::Line(line)).await.is_ok() {
             self.count_queued();
         }
     }
@@ -130,7 +130,12 @@ impl Lines {
     /// Calls `then` on the writing thread once all lines queued before, and then `line`, have left this process, and so survive if it is
     /// killed. `then` must not block. Unlike a call of [`Self::line`] before, `line` does not wake the thread a second time.
     pub async fn once_written(&self, line: Option<String>, then: impl FnOnce() + Send + 'static) {
-        if self.queue.send(Item::Written(line, Box::new(then))).await.is_ok() {
+        if self
+            .queue
+            .send(LogQueueItem::Written(line, Box::new(then)))
+            .await
+            .is_ok()
+        {
             self.count_queued();
         }
     }
@@ -150,7 +155,7 @@ impl Lines {
     }
 
     /// The current problem with writing, if there is any.
-    pub fn problem(&self) -> watch::Receiver<Option<Problem>> {
+    pub fn problem(&self) -> watch::Receiver<Option<LogOutputFailure>> {
         self.problem.clone()
     }
 
@@ -170,14 +175,18 @@ impl Lines {
     }
 }
 
-fn write_all(mut lines: mpsc::Receiver<Item>, mut out: Out<impl Write>, written: &Written) {
+fn write_all(
+    mut lines: mpsc::Receiver<LogQueueItem>,
+    mut out: BufferedLogOutput<impl Write>,
+    written: &LogFlushProgress,
+) {
     while let Some(first) = lines.blocking_recv() {
         let mut next = Some(first);
         let mut count = 0;
         while let Some(item) = next {
             match item {
-                Item::Line(line) => out.line(line),
-                Item::Written(line, then) => {
+                LogQueueItem::Line(line) => out.line(line),
+                LogQueueItem::Written(line, then) => {
                     if let Some(line) = line {
                         out.line(line);
                     }
@@ -195,16 +204,16 @@ fn write_all(mut lines: mpsc::Receiver<Item>, mut out: Out<impl Write>, written:
 }
 
 /// The writer, with a buffer of lines that are not written yet.
-struct Out<W> {
+struct BufferedLogOutput<W> {
     writer: W,
     is_terminal: bool,
     buffer: Vec<u8>,
     failures: Counter<u64, AtomicU64>,
     reader_is_gone: Arc<AtomicBool>,
-    problem: watch::Sender<Option<Problem>>,
+    problem: watch::Sender<Option<LogOutputFailure>>,
 }
 
-impl<W: Write> Out<W> {
+impl<W: Write> BufferedLogOutput<W> {
     fn line(&mut self, line: String) {
         if self.buffer.is_empty() {
             self.buffer = line.into_bytes();
@@ -276,7 +285,8 @@ impl<W: Write> Out<W> {
             print_to_stderr(JournalPriority::Error, &line);
         }
         let why = format!("cannot write to stdout: {error}");
-        self.problem.send_replace(Some(Problem { why, attempts }));
+        self.problem
+            .send_replace(Some(LogOutputFailure { why, attempts }));
     }
 }
 
@@ -287,12 +297,12 @@ mod tests {
     use super::*;
 
     /// Blocks in every write until `go_on` has a message or is closed.
-    struct Stuck {
+    struct MockBlockedWriter {
         go_on: Receiver<()>,
         written: Sender<Vec<u8>>,
     }
 
-    impl Write for Stuck {
+    impl Write for MockBlockedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.go_on.recv();
             let _ = self.written.send(bytes.to_vec());
@@ -308,7 +318,7 @@ mod tests {
     fn blocked_reader_drops_lines_and_does_not_block_writers() {
         let (go_on, stuck) = channel();
         let (written, seen) = channel();
-        let lines = Lines::to(Stuck {
+        let lines = LogLineQueue::to(MockBlockedWriter {
             go_on: stuck,
             written,
         })
@@ -330,8 +340,8 @@ mod tests {
 
     #[tokio::test]
     async fn closed_reader_does_not_block_writers() {
-        struct Gone;
-        impl Write for Gone {
+        struct MockClosedPipe;
+        impl Write for MockClosedPipe {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {
                 Err(io::ErrorKind::BrokenPipe.into())
             }
@@ -339,7 +349,7 @@ mod tests {
                 Err(io::ErrorKind::BrokenPipe.into())
             }
         }
-        let lines = Lines::to(Gone).unwrap();
+        let lines = LogLineQueue::to(MockClosedPipe).unwrap();
         for _ in 0..3 * QUEUED_LINES_MAX {
             lines.line("x".repeat(100)).await;
         }
@@ -349,13 +359,13 @@ mod tests {
     }
 
     /// A disk that is full most of the time, and otherwise takes a few bytes per write.
-    struct Full {
+    struct MockFullDiskWriter {
         calls: u32,
         space: Receiver<()>,
         seen: Arc<Mutex<Vec<u8>>>,
     }
 
-    impl Write for Full {
+    impl Write for MockFullDiskWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.calls += 1;
             if self.calls > 3 {
@@ -377,19 +387,19 @@ mod tests {
     async fn lines_wait_for_a_full_disk_and_are_written_once() {
         let (frees_space, space) = channel();
         let seen = Arc::<Mutex<Vec<u8>>>::default();
-        let full = Full {
+        let full = MockFullDiskWriter {
             calls: 0,
             space,
             seen: Arc::clone(&seen),
         };
-        let lines = Lines::to(full).unwrap();
+        let lines = LogLineQueue::to(full).unwrap();
         let mut problem = lines.problem();
         lines.line("the first line".into()).await;
         let (notify, written) = tokio::sync::oneshot::channel();
         lines
             .once_written(Some("the second line".into()), move || notify.send(()).unwrap())
             .await;
-        let is_full = |problem: &Option<Problem>| {
+        let is_full = |problem: &Option<LogOutputFailure>| {
             problem
                 .as_ref()
                 .is_some_and(|problem| problem.attempts == 2 && problem.why.starts_with("cannot write"))
@@ -407,7 +417,7 @@ mod tests {
     async fn once_written_waits_until_lines_have_left_the_process() {
         let (go_on, stuck) = channel();
         let (written, seen) = channel();
-        let lines = Lines::to(Stuck {
+        let lines = LogLineQueue::to(MockBlockedWriter {
             go_on: stuck,
             written,
         })

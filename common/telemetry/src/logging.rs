@@ -14,7 +14,7 @@ use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
-use crate::lines::Lines;
+use crate::lines::LogLineQueue;
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -64,14 +64,14 @@ pub enum LoggingError {
 }
 
 /// The logging of this process, set up by [`init`]. Keep it until the end of `main`: dropping it waits up to a second for the last lines.
-pub struct Logging {
+pub struct LoggingHandle {
     format: LogFormat,
-    lines: Lines,
+    lines: LogLineQueue,
 }
 
-impl Logging {
+impl LoggingHandle {
     /// The queue of all lines.
-    pub fn lines(&self) -> &Lines {
+    pub fn lines(&self) -> &LogLineQueue {
         &self.lines
     }
 
@@ -80,14 +80,14 @@ impl Logging {
         self.format
     }
 
-    /// Renders a line for [`Lines::line`], which `RUST_LOG` does not filter.
+    /// Renders a line for [`LogLineQueue::line`], which `RUST_LOG` does not filter.
     pub fn render(&self, message: &str) -> String {
         self.format
             .render(SystemTime::now(), Level::INFO, message, &Map::new())
     }
 }
 
-impl Drop for Logging {
+impl Drop for LoggingHandle {
     fn drop(&mut self) {
         self.lines.drain();
     }
@@ -95,12 +95,16 @@ impl Drop for Logging {
 
 /// Writes the events of `tracing` to stdout, from level info on unless `RUST_LOG` sets another filter. Every JSON line gets
 /// `node` as a field, so that the lines of a cluster can be merged. Can be called once per process.
-pub fn init(format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingError> {
-    init_with(Lines::stdout()?, format, node)
+pub fn init(format: LogFormat, node: Option<u32>) -> Result<LoggingHandle, LoggingError> {
+    init_with(LogLineQueue::stdout()?, format, node)
 }
 
 /// Like [`init`], with another target for the lines.
-pub fn init_with(lines: Lines, format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingError> {
+pub fn init_with(
+    lines: LogLineQueue,
+    format: LogFormat,
+    node: Option<u32>,
+) -> Result<LoggingHandle, LoggingError> {
     install(
         lines,
         LogDestination::of(io::stdout()),
@@ -111,9 +115,9 @@ pub fn init_with(lines: Lines, format: LogFormat, node: Option<u32>) -> Result<L
 }
 
 /// Like [`init`], for a process whose stdout is for programs: writes warnings and errors to stderr.
-pub fn init_quiet() -> Result<Logging, LoggingError> {
+pub fn init_quiet() -> Result<LoggingHandle, LoggingError> {
     install(
-        Lines::to(io::stderr())?,
+        LogLineQueue::to(io::stderr())?,
         LogDestination::of(io::stderr()),
         LogFormat::Plain,
         None,
@@ -122,12 +126,12 @@ pub fn init_quiet() -> Result<Logging, LoggingError> {
 }
 
 fn install(
-    lines: Lines,
+    lines: LogLineQueue,
     destination: LogDestination,
     format: LogFormat,
     node: Option<u32>,
     level: LevelFilter,
-) -> Result<Logging, LoggingError> {
+) -> Result<LoggingHandle, LoggingError> {
     let filter = EnvFilter::builder()
         .with_default_directive(level.into())
         .from_env()?;
@@ -143,7 +147,7 @@ fn install(
     };
     tracing_subscriber::registry()
         .with(filter)
-        .with(LineLayer {
+        .with(LogLineLayer {
             destination,
             format,
             node,
@@ -153,7 +157,7 @@ fn install(
     if destination == LogDestination::Journal {
         report_panics_as_errors();
     }
-    Ok(Logging { format, lines })
+    Ok(LoggingHandle { format, lines })
 }
 
 /// The lines of Rust's own report have no priority. They still follow, for the backtrace.
@@ -174,18 +178,18 @@ fn priority(level: Level) -> JournalPriority {
     }
 }
 
-struct LineLayer {
+struct LogLineLayer {
     destination: LogDestination,
     format: LogFormat,
     node: Option<u32>,
-    lines: Lines,
+    lines: LogLineQueue,
 }
 
-impl<S: Subscriber> Layer<S> for LineLayer {
+impl<S: Subscriber> Layer<S> for LogLineLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut parts = Parts {
+        let mut parts = LogFieldVisitor {
             format: self.format,
-            ..Parts::default()
+            ..LogFieldVisitor::default()
         };
         if let Some(node) = self.node {
             parts.put("node", || node.into());
@@ -201,13 +205,13 @@ impl<S: Subscriber> Layer<S> for LineLayer {
 }
 
 #[derive(Default)]
-struct Parts {
+struct LogFieldVisitor {
     format: LogFormat,
     message: String,
     fields: Map<String, Value>,
 }
 
-impl Parts {
+impl LogFieldVisitor {
     /// Plain lines have no fields, so they pay nothing for them.
     fn put(&mut self, name: &str, value: impl FnOnce() -> Value) {
         if self.format == LogFormat::Json {
@@ -216,7 +220,7 @@ impl Parts {
     }
 }
 
-impl Visit for Parts {
+impl Visit for LogFieldVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             // Writing to a string cannot fail.
@@ -258,9 +262,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Seen(Arc<Mutex<Vec<u8>>>);
+    struct CapturedLogOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Seen {
+    impl io::Write for CapturedLogOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -272,9 +276,9 @@ mod tests {
     }
 
     fn logged(format: LogFormat, destination: LogDestination) -> String {
-        let seen = Seen::default();
-        let lines = Lines::to(seen.clone()).unwrap();
-        let subscriber = tracing_subscriber::registry().with(LineLayer {
+        let seen = CapturedLogOutput::default();
+        let lines = LogLineQueue::to(seen.clone()).unwrap();
+        let subscriber = tracing_subscriber::registry().with(LogLineLayer {
             destination,
             format,
             node: Some(1),

@@ -7,15 +7,15 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ProcessMetrics {
         /// Resident memory size in bytes
-        memory: ResidentMemory = "process_resident_memory_bytes",
+        memory: ResidentMemoryGauge = "process_resident_memory_bytes",
     }
 }
 
 /// Adds `process_resident_memory_bytes`, which is read at each scrape, on systems with `/proc`.
 pub fn register(registry: &mut Registry) {
-    Metrics::default().register(registry);
+    ProcessMetrics::default().register(registry);
 }
 
 /// Resident memory in bytes; `None` without `/proc`.
@@ -31,13 +31,13 @@ pub fn resident_memory_bytes() -> Option<u64> {
 }
 
 #[derive(Debug, Clone, Default)]
-struct ResidentMemory;
+struct ResidentMemoryGauge;
 
-impl TypedMetric for ResidentMemory {
+impl TypedMetric for ResidentMemoryGauge {
     const TYPE: MetricType = MetricType::Gauge;
 }
 
-impl EncodeMetric for ResidentMemory {
+impl EncodeMetric for ResidentMemoryGauge {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
         resident_memory_bytes().map_or(Ok(()), |bytes| encoder.encode_gauge(&bytes))
     }

@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use raftlog_telemetry::logging::Logging;
+use raftlog_telemetry::logging::LoggingHandle;
 use tokio::sync::oneshot;
 
 /// Runs the replicator with these arguments, of which the first is the binary's name, until a signal stops it.
@@ -26,7 +26,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// its code once.
 pub fn embedded(
     flags: Vec<OsString>,
-    logging: &Logging,
+    logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
     Box::pin(runtime::embedded(flags, logging, stop))

@@ -45,7 +45,7 @@ use raftlog_process::exit;
 use raftlog_process::hostname;
 use raftlog_process::workers;
 use raftlog_raft::feature::Supports;
-use raftlog_telemetry::logging::{self, Logging};
+use raftlog_telemetry::logging::{self, LoggingHandle};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -94,7 +94,7 @@ pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = O
 pub fn embedded(
     flags: Vec<OsString>,
     clients: TcpListener,
-    logging: &Logging,
+    logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
     Box::pin(async move {

@@ -23,9 +23,9 @@ use raftlog_storage::{
     Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError, quarantine,
 };
 use raftlog_telemetry::http;
-use raftlog_telemetry::logging::Logging;
+use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::process;
-use raftlog_telemetry::story::Suppressed;
+use raftlog_telemetry::rate_limited_log::SuppressedLineMetrics;
 use raftlog_tls::{Audience, Security};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -94,7 +94,7 @@ struct Listeners {
 }
 
 /// Runs until a signal arrives; the error is one line for the user.
-pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()> {
+pub(crate) async fn run(config: Config, logging: &LoggingHandle) -> anyhow::Result<()> {
     let mut signals =
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
     let config = Arc::new(config);
@@ -133,7 +133,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
 pub(crate) async fn run_embedded(
     config: Config,
     clients: TcpListener,
-    logging: &Logging,
+    logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
     let config = Arc::new(config);
@@ -320,7 +320,7 @@ fn start(
     node: Node,
     disk: FileDisk,
     listeners: Listeners,
-    logging: &Logging,
+    logging: &LoggingHandle,
 ) -> anyhow::Result<Running> {
     let mut registry = Registry::default();
     process::register(&mut registry);
@@ -328,7 +328,7 @@ fn start(
     logging.lines().register(&mut registry);
     listeners.connections.register(&mut registry);
     guard.register(&mut registry);
-    let suppressed = Suppressed::default();
+    let suppressed = SuppressedLineMetrics::default();
     suppressed.register(&mut registry);
     let metrics = Metrics::default();
     metrics.register(&mut registry);

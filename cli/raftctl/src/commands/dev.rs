@@ -19,7 +19,7 @@ use raftlog_net::address;
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_telemetry::{
     http,
-    logging::{self, Logging},
+    logging::{self, LoggingHandle},
 };
 use tokio::{
     net::{TcpListener, UnixStream},
@@ -150,7 +150,7 @@ impl DevClusterMember<'_> {
     async fn serve(
         &self,
         listener: TcpListener,
-        logging: &Logging,
+        logging: &LoggingHandle,
         mut stop: oneshot::Receiver<()>,
     ) -> Result<(), CliError> {
         // Each part starts only once the part that it uses is there. Otherwise it would print a warning, and try again only after a while.

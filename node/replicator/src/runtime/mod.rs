@@ -22,7 +22,7 @@ use anyhow::anyhow;
 use clap::{Command, CommandFactory as _, Parser as _};
 use raftlog_delivery::guard;
 use raftlog_process::{exit, hostname, workers};
-use raftlog_telemetry::logging::{self, Logging};
+use raftlog_telemetry::logging::{self, LoggingHandle};
 use tokio::sync::oneshot;
 
 use config::Config;
@@ -56,7 +56,7 @@ pub(super) fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 pub(super) async fn embedded(
     flags: Vec<OsString>,
-    logging: &Logging,
+    logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
     let flags = raftlog_process::embedded::flags::<Flags>(flags)?;

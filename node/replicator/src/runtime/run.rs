@@ -20,8 +20,8 @@ use raftlog_storage::retain_all::{RetainAll, Warning};
 use raftlog_storage::{
     Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError,
 };
-use raftlog_telemetry::logging::Logging;
-use raftlog_telemetry::story::{Story, Suppressed};
+use raftlog_telemetry::logging::LoggingHandle;
+use raftlog_telemetry::rate_limited_log::{RateLimitedLog, SuppressedLineMetrics};
 use raftlog_telemetry::{http, process};
 use raftlog_tls::Security;
 use tokio::runtime::Handle as Runtime;
@@ -51,7 +51,7 @@ const SERVERS_END_MAX: Duration = Duration::from_secs(1);
 /// Runs until a signal or an error. The error is one line. With `stop`, it ends when that is sent or dropped, and not at a signal.
 pub(super) async fn run(
     config: Config,
-    logging: &Logging,
+    logging: &LoggingHandle,
     stop: Option<oneshot::Receiver<()>>,
 ) -> anyhow::Result<()> {
     let guard = open_guard(&config)?;
@@ -81,7 +81,7 @@ pub(super) async fn run(
     }
 
     let metrics = Metrics::default();
-    let suppressed = Suppressed::default();
+    let suppressed = SuppressedLineMetrics::default();
     let mut registry = Registry::default();
     metrics.register(&mut registry);
     metrics.configured(config.executor.kind(), config.execute_on);
@@ -138,8 +138,8 @@ pub(super) async fn run(
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
     let stories = Stories {
-        replicate_log: Story::new(&suppressed, Runtime::current()),
-        commit: Story::new(&suppressed, Runtime::current()),
+        replicate_log: RateLimitedLog::new(&suppressed, Runtime::current()),
+        commit: RateLimitedLog::new(&suppressed, Runtime::current()),
     };
 
     let driver = Driver::new(

@@ -45,7 +45,7 @@ impl Health {
         let mut last = None;
         loop {
             let stopping = lifecycle.is_stopping();
-            let ready = readiness(&watch.borrow_and_update(), &replicator_name, stopping).yes;
+            let ready = readiness(&watch.borrow_and_update(), &replicator_name, stopping).is_ok;
             if last != Some(ready) {
                 last = Some(ready);
                 self.set_ready(ready).await;

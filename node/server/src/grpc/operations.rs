@@ -71,7 +71,7 @@ impl OperationsService {
 
     /// Logs that this node has received a call of `method`.
     pub(crate) fn log(&self, method: &'static str) {
-        self.stories.submit.say(Submit {
+        self.stories.submit.log(Submit {
             node: self.config.node,
             method,
         });
@@ -79,7 +79,7 @@ impl OperationsService {
 
     /// The connection to the leader, and the request to forward on it.
     pub(crate) fn to_leader<T>(&self, message: T, hop: Hop<'_>) -> Result<(Channel, Request<T>), Status> {
-        self.stories.forward.say(Forward {
+        self.stories.forward.log(Forward {
             node: self.config.node,
             leader: hop.leader.node,
         });

@@ -250,7 +250,7 @@ impl ReplicatorLink {
         if let ToReplicator::Feed { operations, .. } = &message {
             ends = operations.ends();
             let replicator = self.config.replicator_name.as_str().into();
-            self.stories.replicate.say(Replicate {
+            self.stories.replicate.log(Replicate {
                 node: self.config.node,
                 replicator,
             });

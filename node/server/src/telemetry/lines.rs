@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use raftlog_process::systemd::LogDestination;
 use raftlog_raft::ids::{MemberId, NodeNumber, Term};
 use raftlog_raft::membership::Configuration;
-use raftlog_telemetry::story::{Story, StoryLine, Suppressed};
+use raftlog_telemetry::rate_limited_log::{RateLimitedLine, RateLimitedLog, SuppressedLineMetrics};
 use tokio::runtime::Handle;
 
 /// The `tracing` target of lines about messages between nodes. It does not change with the module, because filters in `RUST_LOG` name it:
@@ -48,17 +48,17 @@ impl fmt::Display for MemberName {
 /// The lines that are printed for each request. Each kind is a [`Story`], which limits its rate.
 #[derive(Debug, Clone)]
 pub(crate) struct Stories {
-    pub(crate) submit: Story<Submit>,
-    pub(crate) forward: Story<Forward>,
-    pub(crate) replicate: Story<Replicate>,
+    pub(crate) submit: RateLimitedLog<Submit>,
+    pub(crate) forward: RateLimitedLog<Forward>,
+    pub(crate) replicate: RateLimitedLog<Replicate>,
 }
 
 impl Stories {
-    pub(crate) fn new(suppressed: &Suppressed, runtime: &Handle) -> Self {
+    pub(crate) fn new(suppressed: &SuppressedLineMetrics, runtime: &Handle) -> Self {
         Self {
-            submit: Story::new(suppressed, runtime.clone()),
-            forward: Story::new(suppressed, runtime.clone()),
-            replicate: Story::new(suppressed, runtime.clone()),
+            submit: RateLimitedLog::new(suppressed, runtime.clone()),
+            forward: RateLimitedLog::new(suppressed, runtime.clone()),
+            replicate: RateLimitedLog::new(suppressed, runtime.clone()),
         }
     }
 
@@ -77,7 +77,7 @@ pub(crate) struct Submit {
     pub(crate) method: &'static str,
 }
 
-impl StoryLine for Submit {}
+impl RateLimitedLine for Submit {}
 
 impl fmt::Display for Submit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +96,7 @@ pub(crate) struct Forward {
     pub(crate) leader: NodeNumber,
 }
 
-impl StoryLine for Forward {
+impl RateLimitedLine for Forward {
     fn peer(&self) -> Option<NodeNumber> {
         Some(self.leader)
     }
@@ -119,7 +119,7 @@ pub(crate) struct Replicate {
     pub(crate) replicator: std::sync::Arc<str>,
 }
 
-impl StoryLine for Replicate {}
+impl RateLimitedLine for Replicate {}
 
 impl fmt::Display for Replicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -28,7 +28,7 @@ use raftlog_health::history::HistoryStatusJson;
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
-use raftlog_telemetry::http::{Probe, ProbeResult};
+use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde_json::{Value, json};
 
 use crate::config::Config;
@@ -74,7 +74,7 @@ impl NodeProbe {
     }
 }
 
-impl Probe for NodeProbe {
+impl HealthProbe for NodeProbe {
     fn ready(&self) -> ProbeResult {
         readiness(
             &self.published(self.guard.hides_operations_from(None)),
@@ -181,7 +181,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
             "retain_all": status.replicator.retain_all,
             "feature_level_max": status.replicator.feature_level.map(FeatureLevel::get),
         },
-        "ready": ready.yes,
+        "ready": ready.is_ok,
         "reason": ready.why,
         "first_index": status.kept.first_index,
         "snapshot_index": status.kept.snapshot_index,

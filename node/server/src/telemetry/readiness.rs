@@ -20,7 +20,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
         let reasons = missing.iter().map(|reason| reason.message.as_str());
         let missing: Vec<&str> = full_disk(status).into_iter().chain(reasons).collect();
         return ProbeResult {
-            yes: false,
+            is_ok: false,
             why: format!("not ready: {}{unreachable}", missing.join("; ")),
         };
     }
@@ -37,7 +37,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
         behind => format!("; {replicator_name} has {behind} operations left to execute"),
     };
     ProbeResult {
-        yes: true,
+        is_ok: true,
         why: format!(
             "ready: {leader} in term {}{}{execution}{}{unreachable}",
             status.term,
@@ -392,11 +392,11 @@ pub(crate) mod tests {
             ),
         ] {
             let answer = readiness(&status, "q4node1", false);
-            assert_eq!(answer.yes, ready, "{answer:?}");
+            assert_eq!(answer.is_ok, ready, "{answer:?}");
             assert!(answer.why.contains(says), "{answer:?} should say {says}");
             assert!(!answer.why.contains('\n'));
         }
-        assert!(!readiness(&follower(), "q4node1", true).yes);
+        assert!(!readiness(&follower(), "q4node1", true).is_ok);
     }
 
     #[test]

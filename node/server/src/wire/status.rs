@@ -86,7 +86,7 @@ pub(crate) fn status_to_wire(
             .then(|| configuration_to_wire(&status.configuration)),
         progress: progress.collect(),
         replicator: Some(replicator),
-        ready: ready.yes,
+        ready: ready.is_ok,
         reason: ready.why,
         not_ready_reasons: readiness::not_ready_reasons(status, &config.replicator_name, stopping),
         version: raftlog_version::VERSION.into(),

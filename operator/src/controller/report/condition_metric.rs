@@ -95,7 +95,7 @@ impl Drop for ClusterConditions {
 mod tests {
     use jiff::Timestamp;
     use prometheus_client::registry::Registry;
-    use raftlog_telemetry::exposition::{Format, encode};
+    use raftlog_telemetry::exposition::{MetricsFormat, encode};
 
     use super::super::condition::{ConditionState, dated};
     use super::*;
@@ -121,7 +121,7 @@ mod tests {
         let mut registry = Registry::default();
         registry.register("raftlog_condition", "Conditions", metric.clone());
         let samples = || {
-            let text = encode(&registry, Format::Text).unwrap();
+            let text = encode(&registry, MetricsFormat::Text).unwrap();
             let lines = text.lines().filter(|line| !line.starts_with('#'));
             lines.map(str::to_owned).collect::<Vec<_>>()
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 use prometheus_client::registry::Registry;
-use raftlog_telemetry::exposition::{self, Format};
+use raftlog_telemetry::exposition::{self, MetricsFormat};
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ impl Controller {
     fn metrics(&self) -> String {
         let mut registry = Registry::default();
         self.metrics.register(&mut registry);
-        exposition::encode(&registry, Format::Text).unwrap()
+        exposition::encode(&registry, MetricsFormat::Text).unwrap()
     }
 
     /// The changes of the next 90 s.

@@ -10,7 +10,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use raftlog_archive::ArchiverEvent;
-use raftlog_telemetry::http::{Probe, ProbeResult};
+use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -190,11 +190,11 @@ impl ArchiverMonitor {
     }
 }
 
-impl Probe for ArchiverMonitor {
+impl HealthProbe for ArchiverMonitor {
     fn ready(&self) -> ProbeResult {
         let problem = self.state().problem.clone();
         ProbeResult {
-            yes: problem.is_none(),
+            is_ok: problem.is_none(),
             why: problem.unwrap_or_else(|| "ok".to_owned()),
         }
     }
@@ -224,10 +224,10 @@ mod tests {
         for event in [ArchiverEvent::Archived(end), ArchiverEvent::Begun(7, end)] {
             monitor.record(&event);
             assert_eq!(monitor.status()["problem"], "a hole");
-            assert!(!monitor.ready().yes && monitor.metrics.failing.get() == 1);
+            assert!(!monitor.ready().is_ok && monitor.metrics.failing.get() == 1);
         }
         monitor.record(&ArchiverEvent::Restorable);
-        assert!(monitor.ready().yes && monitor.metrics.restorable.get() == 1);
+        assert!(monitor.ready().is_ok && monitor.metrics.restorable.get() == 1);
     }
 
     #[test]
@@ -242,10 +242,10 @@ mod tests {
         let status = monitor.status();
         assert_eq!((&status["index"], &status["bytes"]), (&json!(3), &json!(1_000)));
         assert_eq!(status["problem"], "no route to the store");
-        assert!(!monitor.ready().yes);
+        assert!(!monitor.ready().is_ok);
         monitor.record(&ArchiverEvent::Archived(position(9)));
         assert_eq!(monitor.status()["index"], 9);
-        assert!(monitor.ready().yes);
+        assert!(monitor.ready().is_ok);
         monitor.record(&ArchiverEvent::Missed(10, 20));
         monitor.record(&ArchiverEvent::NoSnapshot(ArchiveError::temporary("no room")));
         assert_eq!(monitor.status()["gap_index"], 20);

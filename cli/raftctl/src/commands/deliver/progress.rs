@@ -10,8 +10,8 @@ use indicatif::ProgressBar;
 use raftlog_health::{DeliverStatus, EndpointState, words};
 use raftlog_push::PushWorkerMonitor;
 use raftlog_telemetry::{
-    lines::Lines,
-    logging::{self, LogFormat, Logging},
+    lines::LogLineQueue,
+    logging::{self, LogFormat, LoggingHandle},
 };
 
 use crate::{
@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Dropping it removes the line of progress, and waits for the last lines of the log.
 pub(super) struct DeliverProgressBar {
     bar: ProgressBar,
-    logging: Logging,
+    logging: LoggingHandle,
 }
 
 impl DeliverProgressBar {
@@ -36,16 +36,16 @@ impl DeliverProgressBar {
             OutputFormat::Table | OutputFormat::Raw => LogFormat::Plain,
         };
         let lines = if bar.is_hidden() {
-            Lines::stdout()
+            LogLineQueue::stdout()
         } else {
-            Lines::to(ProgressAwareStdout(bar.clone()))
+            LogLineQueue::to(ProgressAwareStdout(bar.clone()))
         };
         let logging = logging::init_with(lines.map_err(CliError::failed)?, format, None);
         let logging = logging.map_err(CliError::failed)?;
         Ok(Self { bar, logging })
     }
 
-    pub(super) fn lines(&self) -> &Lines {
+    pub(super) fn lines(&self) -> &LogLineQueue {
         self.logging.lines()
     }
 

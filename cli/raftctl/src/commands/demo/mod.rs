@@ -22,7 +22,7 @@ use std::{
 use anstream::{AutoStream, ColorChoice};
 use clap::Args;
 use raftlog_net::address;
-use raftlog_telemetry::lines::{Lines, Problem};
+use raftlog_telemetry::lines::{LogLineQueue, LogOutputFailure};
 use raftlog_version::DEBUG_NOTICE;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -435,7 +435,7 @@ impl DemoRunner {
 
 /// Prints lines, in colour on a terminal, without blocking the async runtime.
 struct DemoLogPrinter {
-    lines: Lines,
+    lines: LogLineQueue,
     colour: bool,
     heartbeats: bool,
 }
@@ -448,7 +448,7 @@ impl DemoLogPrinter {
             ColorChoice::Auto => stdout.is_terminal(),
             ColorChoice::Always | ColorChoice::AlwaysAnsi => true,
         };
-        let lines = Lines::stdout()
+        let lines = LogLineQueue::stdout()
             .map_err(|error| CliError::failed(format!("cannot start a thread: {error}; see ulimit -u")))?;
         Ok(Self {
             lines,
@@ -467,7 +467,7 @@ impl DemoLogPrinter {
 
     /// Whether stdout is closed, or writes to it fail persistently.
     fn is_closed(&self) -> bool {
-        let is_persistent = |problem: &Problem| problem.attempts > ATTEMPTS_MAX;
+        let is_persistent = |problem: &LogOutputFailure| problem.attempts > ATTEMPTS_MAX;
         self.lines.reader_is_gone() || self.lines.problem().borrow().as_ref().is_some_and(is_persistent)
     }
 

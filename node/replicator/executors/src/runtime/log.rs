@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
-use raftlog_telemetry::lines::{Lines, Problem};
+use raftlog_telemetry::lines::{LogLineQueue, LogOutputFailure};
 use raftlog_telemetry::logging::LogFormat;
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -30,7 +30,7 @@ const LINE_BYTES: usize = 512;
 pub(super) struct LogExecutor {
     pub(super) node: NodeNumber,
     pub(super) format: LogFormat,
-    pub(super) lines: Lines,
+    pub(super) lines: LogLineQueue,
     pub(super) status: watch::Sender<ExecutorStatus>,
 }
 
@@ -157,8 +157,8 @@ impl LogExecutor {
     }
 
     /// Shows in the status why writing is delayed, and at which operation.
-    fn report(&self, problem: Option<Problem>, index: OperationIndex) {
-        let failure = problem.map(|Problem { why, attempts }| ExecutorFailure {
+    fn report(&self, problem: Option<LogOutputFailure>, index: OperationIndex) {
+        let failure = problem.map(|LogOutputFailure { why, attempts }| ExecutorFailure {
             index: index.0,
             message: why,
             kind: ExecutorFailureKind::Failed.into(),
@@ -226,7 +226,7 @@ mod tests {
         LogExecutor {
             node: 2,
             format,
-            lines: Lines::to(writer).unwrap(),
+            lines: LogLineQueue::to(writer).unwrap(),
             status: watch::channel(ExecutorStatus::default()).0,
         }
     }

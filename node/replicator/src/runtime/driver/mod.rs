@@ -23,7 +23,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
 use raftlog_storage::retain_all::Warning;
 use raftlog_storage::{Completion, Op, OpId, quarantine};
-use raftlog_telemetry::story::Story;
+use raftlog_telemetry::rate_limited_log::RateLimitedLog;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -49,8 +49,8 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Rate-limited log lines.
 pub(super) struct Stories {
-    pub(super) replicate_log: Story<ReplicateLogLine>,
-    pub(super) commit: Story<CommitLine>,
+    pub(super) replicate_log: RateLimitedLog<ReplicateLogLine>,
+    pub(super) commit: RateLimitedLog<CommitLine>,
 }
 
 /// The channels between the driver and the disk thread. The thread ends when they are dropped.
@@ -479,13 +479,13 @@ impl Driver {
             Effect::Close(stream, refusal) => self.end_stream(stream, wire::refused(&refusal)),
 
             Effect::Story(core::Story::Replicated { from }) => {
-                self.stories.replicate_log.say(ReplicateLogLine {
+                self.stories.replicate_log.log(ReplicateLogLine {
                     node: self.node,
                     from,
                 });
             }
             Effect::Story(core::Story::Committed { commit, total }) => {
-                self.stories.commit.say(CommitLine {
+                self.stories.commit.log(CommitLine {
                     node: self.node,
                     commit,
                     total,

@@ -10,7 +10,7 @@ use raftlog_access::status::{hide_hashes, hide_in_executor};
 use raftlog_process::volume::VolumeMonitor;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_telemetry::http::{Probe, ProbeResult};
+use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -132,12 +132,12 @@ impl ReplicatorProbe {
     }
 }
 
-impl Probe for ReplicatorProbe {
+impl HealthProbe for ReplicatorProbe {
     fn ready(&self) -> ProbeResult {
         let readiness = self.handle.status().readiness;
         let executor = executor_status::remark(&self.executor());
         ProbeResult {
-            yes: readiness.ready,
+            is_ok: readiness.ready,
             why: reason(&readiness, self.handle.disconnected()) + &executor,
         }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_telemetry::story::StoryLine;
+use raftlog_telemetry::rate_limited_log::RateLimitedLine;
 
 /// The node sent operations.
 pub(in crate::runtime) struct ReplicateLogLine {
@@ -11,7 +11,7 @@ pub(in crate::runtime) struct ReplicateLogLine {
     pub(in crate::runtime) from: NodeNumber,
 }
 
-impl StoryLine for ReplicateLogLine {}
+impl RateLimitedLine for ReplicateLogLine {}
 
 impl fmt::Display for ReplicateLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,7 +30,7 @@ pub(in crate::runtime) struct CommitLine {
     pub(in crate::runtime) total: OperationIndex,
 }
 
-impl StoryLine for CommitLine {
+impl RateLimitedLine for CommitLine {
     fn index(&self) -> Option<u64> {
         Some(self.commit.0)
     }

@@ -8,7 +8,7 @@ use raftlog_delivery::{ExecLinesEndpoint, ExecPerOperationEndpoint, WebhookEndpo
 use raftlog_proto::QUERIES_MAX;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_telemetry::logging::Logging;
+use raftlog_telemetry::logging::LoggingHandle;
 use tokio::sync::{mpsc, watch};
 
 use super::{Core, Executor, Metrics, Task};
@@ -35,7 +35,7 @@ pub struct Setup<'a> {
     /// For dead letters, and copies of a state.
     pub data_dir: &'a Path,
     /// The output of the executor `log`.
-    pub logging: &'a Logging,
+    pub logging: &'a LoggingHandle,
     /// The log begins after this operation.
     pub compacted: OperationIndex,
     /// The process around it.

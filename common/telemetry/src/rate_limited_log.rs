@@ -17,7 +17,7 @@ const BURST: u32 = 20;
 const PER_SECOND: u32 = 10;
 
 /// A line, and its fields for the JSON format.
-pub trait StoryLine: Display {
+pub trait RateLimitedLine: Display {
     /// The other node that it is about.
     fn peer(&self) -> Option<u32> {
         None
@@ -31,45 +31,45 @@ pub trait StoryLine: Display {
 
 raftlog_metrics::declare! {
     /// Counts the lines that were never printed, for all kinds of lines that share it.
-    pub struct Suppressed {
+    pub struct SuppressedLineMetrics {
         /// Log lines that were replaced by a later line of the same kind before they were printed
         lines: Counter = "story_lines_suppressed",
     }
 }
 
-/// A kind of line with a token bucket; `T` is a line. Clones share the bucket.
+/// Logs one kind of line, `T`, limited by a token bucket. Clones share the bucket.
 #[derive(Debug)]
-pub struct Story<T> {
-    gate: Arc<Mutex<Gate<T>>>,
-    suppressed: Suppressed,
+pub struct RateLimitedLog<T> {
+    limiter: Arc<Mutex<Gate<T>>>,
+    suppressed: SuppressedLineMetrics,
     runtime: Handle,
 }
 
-impl<T> Clone for Story<T> {
+impl<T> Clone for RateLimitedLog<T> {
     fn clone(&self) -> Self {
         Self {
-            gate: Arc::clone(&self.gate),
+            limiter: Arc::clone(&self.limiter),
             suppressed: self.suppressed.clone(),
             runtime: self.runtime.clone(),
         }
     }
 }
 
-impl<T: StoryLine + Send + 'static> Story<T> {
-    /// Creates a kind of line with its own bucket. Lines that are held back are printed from `runtime`.
-    pub fn new(suppressed: &Suppressed, runtime: Handle) -> Self {
+impl<T: RateLimitedLine + Send + 'static> RateLimitedLog<T> {
+    /// Creates a log with its own bucket. Lines that are held back are printed from `runtime`.
+    pub fn new(suppressed: &SuppressedLineMetrics, runtime: Handle) -> Self {
         let gate = Arc::new(Mutex::new(Gate::new(BURST, PER_SECOND)));
         Self {
-            gate,
+            limiter: gate,
             suppressed: suppressed.clone(),
             runtime,
         }
     }
 
     /// Logs the line now and returns true, or holds it back until there is a token or a later line replaces it.
-    pub fn say(&self, line: T) -> bool {
+    pub fn log(&self, line: T) -> bool {
         let now = clock::now();
-        let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gate = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
         let held_before = gate.due(now).is_some();
         let suppressed_before = gate.suppressed();
         let passed = gate.offer(now, line);
@@ -85,7 +85,7 @@ impl<T: StoryLine + Send + 'static> Story<T> {
         if let Some(due) = due
             && !held_before
         {
-            let gate = Arc::clone(&self.gate);
+            let gate = Arc::clone(&self.limiter);
             self.runtime.spawn(release_at(gate, due - now));
         }
         is_logged
@@ -93,12 +93,12 @@ impl<T: StoryLine + Send + 'static> Story<T> {
 
     /// Logs the line that is held back, at the end of the process.
     pub fn flush(&self) {
-        let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gate = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
         log(gate.flush());
     }
 }
 
-async fn release_at<T: StoryLine>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
+async fn release_at<T: RateLimitedLine>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let now = clock::now();
@@ -111,7 +111,7 @@ async fn release_at<T: StoryLine>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration)
     }
 }
 
-fn log(line: Option<impl StoryLine>) {
+fn log(line: Option<impl RateLimitedLine>) {
     if let Some(line) = line {
         tracing::info!(peer = line.peer(), index = line.index(), "{line}");
     }
@@ -125,40 +125,40 @@ mod tests {
     use super::*;
 
     /// A line that reports when it is printed.
-    struct Line(u32, Sender<u32>);
+    struct TestLogLine(u32, Sender<u32>);
 
-    impl StoryLine for Line {}
+    impl RateLimitedLine for TestLogLine {}
 
-    impl fmt::Display for Line {
+    impl fmt::Display for TestLogLine {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             let _ = self.1.send(self.0);
             write!(f, "{}", self.0)
         }
     }
 
-    struct Prints;
+    struct TestFormatLayer;
 
-    impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Prints {
+    impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for TestFormatLayer {
         fn on_event(&self, event: &tracing::Event<'_>, _: tracing_subscriber::layer::Context<'_, S>) {
-            struct Show;
-            impl tracing::field::Visit for Show {
+            struct TestFormatVisitor;
+            impl tracing::field::Visit for TestFormatVisitor {
                 fn record_debug(&mut self, _: &tracing::field::Field, value: &dyn fmt::Debug) {
                     let _ = format!("{value:?}");
                 }
             }
-            event.record(&mut Show);
+            event.record(&mut TestFormatVisitor);
         }
     }
 
     #[tokio::test]
     async fn flood_is_printed_as_a_burst_and_the_latest_line() {
         use tracing_subscriber::layer::SubscriberExt as _;
-        let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(Prints));
-        let suppressed = Suppressed::default();
-        let story = Story::new(&suppressed, Handle::current());
+        let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(TestFormatLayer));
+        let suppressed = SuppressedLineMetrics::default();
+        let story = RateLimitedLog::new(&suppressed, Handle::current());
         let (printed, seen) = channel();
         for i in 1..=1_000 {
-            story.say(Line(i, printed.clone()));
+            story.log(TestLogLine(i, printed.clone()));
         }
         drop(printed);
         let lines = tokio::time::timeout(Duration::from_secs(10), async {
