@@ -84,7 +84,7 @@ impl CliError {
             Self::OutputClosed => ExitCode::SUCCESS,
             Self::Exit { code, message } => {
                 let line = message.replace(['\n', '\r'], " ");
-                let line = raftlog_text::escape_unicode_instructions(&line);
+                let line = raftlog_text::escape_unicode_controls(&line);
                 print_to_stderr(JournalPriority::Error, &format!("raftctl: {line}"));
                 ExitCode::from(*code)
             }

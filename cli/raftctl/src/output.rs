@@ -7,7 +7,7 @@ use std::os::fd::AsFd as _;
 use clap::ValueEnum;
 use comfy_table::Table;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_text::{escape_unicode_instructions, is_instruction};
+use raftlog_text::{escape_unicode_controls, is_display_control};
 use serde::Serialize;
 
 use crate::failure::CliError;
@@ -38,7 +38,7 @@ impl BufferedStdout {
     }
 
     pub(crate) fn line(&mut self, line: &str) -> Result<(), CliError> {
-        self.bytes(escape_unicode_instructions(line).as_bytes())
+        self.bytes(escape_unicode_controls(line).as_bytes())
     }
 
     /// Writes the bytes and a newline.
@@ -77,7 +77,7 @@ impl BufferedStdout {
         raw: impl FnOnce() -> String,
     ) -> Result<(), CliError> {
         let text = match format {
-            OutputFormat::Table => escape_unicode_instructions(&table()).into_owned(),
+            OutputFormat::Table => escape_unicode_controls(&table()).into_owned(),
             OutputFormat::Json => json(value)?,
             OutputFormat::Yaml => yaml(value)?,
             OutputFormat::Raw => raw(),
@@ -198,7 +198,7 @@ fn json(value: &impl Serialize) -> Result<String, CliError> {
     let line = serde_json::to_string(value).map_err(|error| {
         CliError::failed(format!("cannot write the result as JSON: {error}; use -o table"))
     })?;
-    Ok(escape_unicode_instructions(&line).into_owned())
+    Ok(escape_unicode_controls(&line).into_owned())
 }
 
 /// The library does not escape every character that a terminal interprets. A result with one is written as JSON, which is YAML too.
@@ -206,7 +206,7 @@ fn yaml(value: &impl Serialize) -> Result<String, CliError> {
     let text = serde_saphyr::to_string(value).map_err(|error| {
         CliError::failed(format!("cannot write the result as YAML: {error}; use -o json"))
     })?;
-    if text.contains(|letter: char| is_instruction(letter) && !letter.is_ascii_whitespace()) {
+    if text.contains(|letter: char| is_display_control(letter) && !letter.is_ascii_whitespace()) {
         return Ok(json(value)? + "\n");
     }
     Ok(text)

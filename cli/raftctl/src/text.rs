@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use raftlog_text::is_instruction;
+use raftlog_text::is_display_control;
 
 /// The maximum number of bytes of an operation that are printed.
 const PRINTED_BYTES_MAX: usize = 256;
@@ -37,7 +37,7 @@ fn printable_up_to(operation: &[u8], max: usize) -> String {
     let mut text = String::with_capacity(shown.len());
     for chunk in shown.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            if is_instruction(letter) || letter == '\\' {
+            if is_display_control(letter) || letter == '\\' {
                 escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
                 text.push(letter);

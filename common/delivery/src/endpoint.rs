@@ -58,7 +58,7 @@ pub(crate) fn printable_line(text: &[u8]) -> String {
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
     let chars = line.unwrap_or_default().chars();
     chars
-        .filter(|it| !raftlog_text::is_instruction(*it))
+        .filter(|it| !raftlog_text::is_display_control(*it))
         .take(LINE_CHARS_MAX)
         .collect()
 }

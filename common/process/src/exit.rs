@@ -25,7 +25,7 @@ pub fn usage(binary: &str, message: &str) -> ExitCode {
 }
 
 fn print_error(binary: &str, message: &str) {
-    let line = raftlog_text::escape_unicode_instructions(message).replace('\n', " ");
+    let line = raftlog_text::escape_unicode_controls(message).replace('\n', " ");
     print_to_stderr(JournalPriority::Error, &format!("{binary}: {line}"));
 }
 

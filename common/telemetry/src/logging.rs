@@ -42,7 +42,7 @@ impl LogFormat {
             })
             .to_string(),
         };
-        match raftlog_text::escape_unicode_instructions(&line) {
+        match raftlog_text::escape_unicode_controls(&line) {
             Cow::Borrowed(_) => line,
             Cow::Owned(escaped) => escaped,
         }

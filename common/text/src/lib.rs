@@ -4,15 +4,16 @@ use std::borrow::Cow;
 use std::error::Error;
 use std::io;
 
-/// Whether a terminal or a reader of lines would obey the character instead of showing it: a control character, a line end of Unicode, or
-/// a character that changes the direction of the text after it.
-pub fn is_instruction(letter: char) -> bool {
+/// Whether a terminal or a reader of lines would interpret the character instead of showing it: a control character, a line end of Unicode,
+/// or a character that changes the direction of the text after it.
+pub fn is_display_control(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Writes the [instructions](is_instruction) outside ASCII as `\uXXXX`. JSON allows them in strings, and keeps its meaning this way.
-pub fn escape_unicode_instructions(text: &str) -> Cow<'_, str> {
-    let needs_escape = |letter: char| !letter.is_ascii() && is_instruction(letter);
+/// Writes the [control characters](is_display_control) outside ASCII as `\uXXXX`. JSON allows them in strings, and keeps its meaning this
+/// way.
+pub fn escape_unicode_controls(text: &str) -> Cow<'_, str> {
+    let needs_escape = |letter: char| !letter.is_ascii() && is_display_control(letter);
     if text.is_ascii() || !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
@@ -27,10 +28,10 @@ pub fn escape_unicode_instructions(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// `text` without line breaks and other [instructions](is_instruction), which could forge a log line or drive a terminal. Text of more than
-/// `chars_max` characters is cut to that length, and ends with `…`.
+/// `text` without line breaks and other [control characters](is_display_control), which could forge a log line or drive a terminal. Text of
+/// more than `chars_max` characters is cut to that length, and ends with `…`.
 pub fn one_line(text: &str, chars_max: usize) -> String {
-    let words = text.split(|letter: char| letter.is_whitespace() || is_instruction(letter));
+    let words = text.split(|letter: char| letter.is_whitespace() || is_display_control(letter));
     let words = words.filter(|word| !word.is_empty());
     let mut letters = words.flat_map(|word| " ".chars().chain(word.chars())).skip(1);
     let mut line: String = letters.by_ref().take(chars_max).collect();

@@ -110,7 +110,7 @@ struct OneLine;
 
 impl Formatter for OneLine {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
-        writer.write_all(raftlog_text::escape_unicode_instructions(text).as_bytes())
+        writer.write_all(raftlog_text::escape_unicode_controls(text).as_bytes())
     }
 }
 

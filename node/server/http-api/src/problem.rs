@@ -134,7 +134,7 @@ impl Problem {
     pub(crate) fn last_event(&self) -> Vec<u8> {
         if self.is_temporary() {
             let comment =
-                format!("{}: {}", self.reason, self.detail).replace(raftlog_text::is_instruction, " ");
+                format!("{}: {}", self.reason, self.detail).replace(raftlog_text::is_display_control, " ");
             return format!(": {comment}\nevent: reconnect\ndata:\nretry: 1000\n\n").into_bytes();
         }
         let mut event = b"event: problem\ndata: ".to_vec();
@@ -198,7 +198,13 @@ impl IntoResponse for Problem {
 pub(crate) fn quoted(text: &str) -> String {
     let characters = text.chars().take(QUOTED_MAX);
     characters
-        .map(|it| if raftlog_text::is_instruction(it) { '?' } else { it })
+        .map(|it| {
+            if raftlog_text::is_display_control(it) {
+                '?'
+            } else {
+                it
+            }
+        })
         .collect()
 }
 

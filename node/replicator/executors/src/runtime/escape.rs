@@ -144,7 +144,7 @@ mod tests {
         };
         for chunk in data.utf8_chunks() {
             for character in chunk.valid().chars() {
-                if raftlog_text::is_instruction(character) || character == '\\' {
+                if raftlog_text::is_display_control(character) || character == '\\' {
                     escape(character.to_string().as_bytes(), &mut text);
                 } else {
                     text.push(character);

@@ -200,8 +200,7 @@ impl ErasureService {
     /// Returns once this node's replicator masks the operations, because it also serves the consumers.
     async fn append(&self, erasure: &ErasureSelection, origin: &Origin) -> Result<OperationIndex, Status> {
         let (envelope, data) = erasure.encode();
-        let selection =
-            raftlog_text::escape_unicode_instructions(&String::from_utf8_lossy(&data)).into_owned();
+        let selection = raftlog_text::escape_unicode_controls(&String::from_utf8_lossy(&data)).into_owned();
         let operations = Operations::new(&[(envelope, data)]).map_err(|why| invalid(why.to_string()))?;
         let service = self.operations.clone();
         let origin = origin.clone();

@@ -328,7 +328,7 @@ fn first_line(message: &str) -> String {
     const CHARS_MAX: usize = 500;
     let line = message.lines().next().unwrap_or_default();
     line.chars()
-        .filter(|it| !raftlog_text::is_instruction(*it))
+        .filter(|it| !raftlog_text::is_display_control(*it))
         .take(CHARS_MAX)
         .collect()
 }
