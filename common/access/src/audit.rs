@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use raftlog_net::listener::CallerConnection;
 use raftlog_process::clock;
-use raftlog_time::bucket::Bucket;
+use raftlog_time::bucket::TokenBucket;
 use tonic::Status;
 
 use crate::identity::CallerIdentity;
@@ -34,7 +34,7 @@ struct RejectionCodeLabel {
 
 pub(crate) struct AuditLog {
     metrics: AuditMetrics,
-    lines: Mutex<Bucket>,
+    lines: Mutex<TokenBucket>,
 }
 
 raftlog_metrics::declare! {
@@ -48,7 +48,7 @@ impl Default for AuditLog {
     fn default() -> Self {
         Self {
             metrics: AuditMetrics::default(),
-            lines: Mutex::new(Bucket::new(LINES_PER_SECOND, LINES_PER_SECOND)),
+            lines: Mutex::new(TokenBucket::new(LINES_PER_SECOND, LINES_PER_SECOND)),
         }
     }
 }

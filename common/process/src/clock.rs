@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rustix::time::{ClockId, clock_gettime};
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
@@ -12,7 +12,7 @@ const WALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The current time of a clock that also runs while the host is suspended: after a suspension, a node must not take its lease or its
 /// leader for current. The clock starts at an arbitrary time and never goes back.
-pub fn now() -> Time {
+pub fn now() -> MonotonicTime {
     #[cfg(target_os = "linux")]
     const CLOCK: ClockId = ClockId::Boottime;
     // On macOS, the monotonic clock also runs during suspension.
@@ -21,7 +21,7 @@ pub fn now() -> Time {
     let now = clock_gettime(CLOCK);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanoseconds = u64::try_from(now.tv_nsec).unwrap_or(0);
-    Time(
+    MonotonicTime(
         seconds
             .saturating_mul(MICROS_PER_SECOND)
             .saturating_add(nanoseconds / NANOS_PER_MICRO),
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn clock_never_goes_back() {
         let first = now();
-        assert!(first > Time(0));
+        assert!(first > MonotonicTime(0));
         assert!(now() >= first);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued lines.
@@ -230,7 +230,7 @@ impl<W: Write> BufferedLogOutput<W> {
     fn flush(&mut self) {
         let mut done = 0;
         let mut attempts = 0_u64;
-        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LONGEST);
+        let mut backoff = ExponentialBackoff::new(RETRY_FIRST, RETRY_LONGEST);
         loop {
             let before = done;
             let Err(error) = self.flush_from(&mut done) else {

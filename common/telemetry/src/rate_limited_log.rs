@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::runtime::Handle;
 
 use raftlog_process::clock;
-use raftlog_time::bucket::Gate;
+use raftlog_time::bucket::CoalescingRateLimiter;
 
 /// Maximum number of lines of a kind that are printed at once.
 const BURST: u32 = 20;
@@ -40,7 +40,7 @@ raftlog_metrics::declare! {
 /// Logs one kind of line, `T`, limited by a token bucket. Clones share the bucket.
 #[derive(Debug)]
 pub struct RateLimitedLog<T> {
-    limiter: Arc<Mutex<Gate<T>>>,
+    limiter: Arc<Mutex<CoalescingRateLimiter<T>>>,
     suppressed: SuppressedLineMetrics,
     runtime: Handle,
 }
@@ -58,7 +58,7 @@ impl<T> Clone for RateLimitedLog<T> {
 impl<T: RateLimitedLine + Send + 'static> RateLimitedLog<T> {
     /// Creates a log with its own bucket. Lines that are held back are printed from `runtime`.
     pub fn new(suppressed: &SuppressedLineMetrics, runtime: Handle) -> Self {
-        let gate = Arc::new(Mutex::new(Gate::new(BURST, PER_SECOND)));
+        let gate = Arc::new(Mutex::new(CoalescingRateLimiter::new(BURST, PER_SECOND)));
         Self {
             limiter: gate,
             suppressed: suppressed.clone(),
@@ -98,7 +98,7 @@ impl<T: RateLimitedLine + Send + 'static> RateLimitedLog<T> {
     }
 }
 
-async fn release_at<T: RateLimitedLine>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
+async fn release_at<T: RateLimitedLine>(gate: Arc<Mutex<CoalescingRateLimiter<T>>>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let now = clock::now();

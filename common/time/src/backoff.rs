@@ -1,17 +1,17 @@
-//! Waits between attempts that double up to a limit.
+//! Exponential backoff: the wait between attempts doubles up to a limit.
 
 use std::time::Duration;
 
-/// The waits of one thing that is retried. Callers that count failures themselves use only [`Backoff::after`].
+/// The backoff state of one retried action. Callers that count failures themselves use only [`ExponentialBackoff::after`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Backoff {
+pub struct ExponentialBackoff {
     first: Duration,
     longest: Duration,
     /// Failures since the last success.
     failures: u64,
 }
 
-impl Backoff {
+impl ExponentialBackoff {
     /// Begins with `first`, and never waits longer than `longest`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self {
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_limit_and_start_over_after_a_success() {
-        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        let mut backoff = ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let waits: Vec<u128> = (0..100).map(|_| backoff.fail().as_millis()).collect();
         assert_eq!(waits[..5], [50, 100, 200, 400, 800]);
         assert!(waits[5..].iter().all(|&wait| wait == 1_000));

@@ -1,23 +1,23 @@
-//! A token bucket, and a gate that limits a sequence of values with it. The gate holds back the latest value, replaces it when a newer
-//! value arrives, and releases it as soon as there is a token.
+//! A token bucket, and a rate limiter for a sequence of values that uses it. The limiter holds back the latest value, replaces it when a
+//! newer value arrives, and releases it as soon as there is a token.
 
 use std::time::Duration;
 
-use crate::Time;
+use crate::MonotonicTime;
 
 /// One token, in the millionths that a bucket counts. A rate of one token a second adds one millionth each microsecond.
 const TOKEN: u64 = 1_000_000;
 
 /// A token bucket. It counts in millionths of a token, so that no time is lost to rounding.
 #[derive(Debug, Clone)]
-pub struct Bucket {
+pub struct TokenBucket {
     capacity: u64,
     per_second: u64,
     millionths: u64,
-    filled_at: Option<Time>,
+    filled_at: Option<MonotonicTime>,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// A bucket that holds at most `burst` tokens, is full at first, and gains `per_second` tokens a second.
     pub fn new(burst: u32, per_second: u32) -> Self {
         let capacity = u64::from(burst) * TOKEN;
@@ -30,7 +30,7 @@ impl Bucket {
     }
 
     /// Takes a token, if any.
-    pub fn take(&mut self, now: Time) -> bool {
+    pub fn take(&mut self, now: MonotonicTime) -> bool {
         self.fill(now);
         let enough = self.millionths >= TOKEN;
         if enough {
@@ -40,16 +40,16 @@ impl Bucket {
     }
 
     /// When the next token is available; `now` if there is a token already.
-    pub fn next(&mut self, now: Time) -> Time {
+    pub fn next(&mut self, now: MonotonicTime) -> MonotonicTime {
         self.fill(now);
         let missing = TOKEN.saturating_sub(self.millionths);
         if self.per_second == 0 && missing > 0 {
-            return Time::NEVER;
+            return MonotonicTime::NEVER;
         }
         now + Duration::from_micros(missing.div_ceil(self.per_second.max(1)))
     }
 
-    fn fill(&mut self, now: Time) {
+    fn fill(&mut self, now: MonotonicTime) {
         let passed = self.filled_at.map_or(Duration::ZERO, |at| now - at);
         let micros = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX);
         self.millionths = self
@@ -60,26 +60,26 @@ impl Bucket {
     }
 }
 
-/// Limits a sequence of values with a [`Bucket`], and keeps the latest value that it held back.
+/// Limits a sequence of values with a [`TokenBucket`], and keeps the latest value that it held back.
 #[derive(Debug, Clone)]
-pub struct Gate<T> {
-    bucket: Bucket,
+pub struct CoalescingRateLimiter<T> {
+    bucket: TokenBucket,
     held: Option<T>,
     suppressed: u64,
 }
 
-impl<T> Gate<T> {
+impl<T> CoalescingRateLimiter<T> {
     /// Lets `burst` values pass at once, then `per_second` a second.
     pub fn new(burst: u32, per_second: u32) -> Self {
         Self {
-            bucket: Bucket::new(burst, per_second),
+            bucket: TokenBucket::new(burst, per_second),
             held: None,
             suppressed: 0,
         }
     }
 
-    /// Returns `latest` if it may pass. Otherwise the gate holds it until [`Gate::release`], or until the next value replaces it.
-    pub fn offer(&mut self, now: Time, latest: T) -> Option<T> {
+    /// Returns `latest` if it may pass. Otherwise the limiter holds it until [`Self::release`], or until the next value replaces it.
+    pub fn offer(&mut self, now: MonotonicTime, latest: T) -> Option<T> {
         if self.held.take().is_some() {
             self.suppressed += 1;
         }
@@ -90,13 +90,13 @@ impl<T> Gate<T> {
         None
     }
 
-    /// When to call [`Gate::release`]; `None` if no value is held.
-    pub fn due(&mut self, now: Time) -> Option<Time> {
+    /// When to call [`CoalescingRateLimiter::release`]; `None` if no value is held.
+    pub fn due(&mut self, now: MonotonicTime) -> Option<MonotonicTime> {
         self.held.is_some().then(|| self.bucket.next(now))
     }
 
     /// Returns the held value if it may pass now.
-    pub fn release(&mut self, now: Time) -> Option<T> {
+    pub fn release(&mut self, now: MonotonicTime) -> Option<T> {
         if self.held.is_some() && self.bucket.take(now) {
             self.held.take()
         } else {
@@ -124,16 +124,21 @@ mod tests {
 
     #[test]
     fn burst_passes_and_then_a_steady_rate() {
-        let mut bucket = Bucket::new(20, 10);
-        let passed = (0..100).filter(|_| bucket.take(Time(5))).count();
+        let mut bucket = TokenBucket::new(20, 10);
+        let passed = (0..100).filter(|_| bucket.take(MonotonicTime(5))).count();
         assert_eq!(passed, 20);
         // One second with an attempt every 7 ms yields ten tokens, although the attempts do not coincide with the tokens.
         let passed = (1..=143)
-            .filter(|i| bucket.take(Time(5 + i * 7 * MILLISECOND)))
+            .filter(|i| bucket.take(MonotonicTime(5 + i * 7 * MILLISECOND)))
             .count();
         assert_eq!(passed, 10);
         // The bucket does not fill beyond the burst.
-        assert_eq!((0..100).filter(|_| bucket.take(Time(3_600 * SECOND))).count(), 20);
+        assert_eq!(
+            (0..100)
+                .filter(|_| bucket.take(MonotonicTime(3_600 * SECOND)))
+                .count(),
+            20
+        );
     }
 
     #[test]
@@ -144,44 +149,48 @@ mod tests {
             (1, 3, 333_334),
             (1, 0, u64::MAX),
         ] {
-            let mut bucket = Bucket::new(1, per_second);
+            let mut bucket = TokenBucket::new(1, per_second);
             for _ in 0..taken {
-                assert!(bucket.take(Time(0)));
+                assert!(bucket.take(MonotonicTime(0)));
             }
-            let next = bucket.next(Time(0));
-            assert_eq!(next, Time(expected), "{taken} taken, {per_second} a second");
-            assert_eq!(bucket.take(next), next != Time::NEVER);
+            let next = bucket.next(MonotonicTime(0));
+            assert_eq!(
+                next,
+                MonotonicTime(expected),
+                "{taken} taken, {per_second} a second"
+            );
+            assert_eq!(bucket.take(next), next != MonotonicTime::NEVER);
         }
     }
 
     #[test]
     fn time_that_goes_back_yields_no_tokens() {
-        let mut bucket = Bucket::new(1, 10);
-        assert!(bucket.take(Time(SECOND)));
-        assert!(!bucket.take(Time(0)));
-        assert!(!bucket.take(Time(SECOND + 50 * MILLISECOND)));
-        assert!(bucket.take(Time(SECOND + 100 * MILLISECOND)));
+        let mut bucket = TokenBucket::new(1, 10);
+        assert!(bucket.take(MonotonicTime(SECOND)));
+        assert!(!bucket.take(MonotonicTime(0)));
+        assert!(!bucket.take(MonotonicTime(SECOND + 50 * MILLISECOND)));
+        assert!(bucket.take(MonotonicTime(SECOND + 100 * MILLISECOND)));
     }
 
     #[test]
     fn latest_value_is_released_in_the_end() {
-        let mut gate = Gate::new(2, 10);
-        let passed: Vec<_> = (1..=50).filter_map(|i| gate.offer(Time(0), i)).collect();
+        let mut gate = CoalescingRateLimiter::new(2, 10);
+        let passed: Vec<_> = (1..=50).filter_map(|i| gate.offer(MonotonicTime(0), i)).collect();
         assert_eq!(passed, [1, 2]);
         assert_eq!(gate.suppressed(), 47);
-        assert_eq!(gate.release(Time(0)), None);
-        let due = gate.due(Time(0)).unwrap();
+        assert_eq!(gate.release(MonotonicTime(0)), None);
+        let due = gate.due(MonotonicTime(0)).unwrap();
         assert_eq!(gate.release(due), Some(50));
         assert_eq!(gate.due(due), None);
-        assert_eq!(gate.release(Time::NEVER), None);
+        assert_eq!(gate.release(MonotonicTime::NEVER), None);
     }
 
     #[test]
     fn passing_value_replaces_the_held_value() {
-        let mut gate = Gate::new(1, 10);
-        assert_eq!(gate.offer(Time(0), 'a'), Some('a'));
-        assert_eq!(gate.offer(Time(0), 'b'), None);
-        assert_eq!(gate.offer(Time(SECOND), 'c'), Some('c'));
+        let mut gate = CoalescingRateLimiter::new(1, 10);
+        assert_eq!(gate.offer(MonotonicTime(0), 'a'), Some('a'));
+        assert_eq!(gate.offer(MonotonicTime(0), 'b'), None);
+        assert_eq!(gate.offer(MonotonicTime(SECOND), 'c'), Some('c'));
         assert_eq!((gate.flush(), gate.suppressed()), (None, 1));
     }
 }

@@ -4,5 +4,5 @@ mod backoff;
 pub mod bucket;
 mod time;
 
-pub use backoff::{Backoff, jitter};
-pub use time::{Time, UnixMicros};
+pub use backoff::{ExponentialBackoff, jitter};
+pub use time::{MonotonicTime, UnixMicros};

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 /// Microseconds on a clock that also counts while the host is suspended (`CLOCK_BOOTTIME`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Time(pub u64);
+pub struct MonotonicTime(pub u64);
 
-impl Time {
+impl MonotonicTime {
     /// Later than anything that happens.
     pub const NEVER: Self = Self(u64::MAX);
 }
 
-impl Add<Duration> for Time {
+impl Add<Duration> for MonotonicTime {
     type Output = Self;
 
     fn add(self, span: Duration) -> Self {
@@ -23,7 +23,7 @@ impl Add<Duration> for Time {
     }
 }
 
-impl Sub for Time {
+impl Sub for MonotonicTime {
     type Output = Duration;
 
     /// Zero where `earlier` is later.
@@ -32,7 +32,7 @@ impl Sub for Time {
     }
 }
 
-/// A reading of a wall clock: microseconds since 1970 in UTC. Unlike [`Time`], it can jump, and differs between hosts.
+/// A reading of a wall clock: microseconds since 1970 in UTC. Unlike [`MonotonicTime`], it can jump, and differs between hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct UnixMicros(pub u64);
 
@@ -47,7 +47,7 @@ impl Add<Duration> for UnixMicros {
     type Output = Self;
 
     fn add(self, span: Duration) -> Self {
-        Self((Time(self.0) + span).0)
+        Self((MonotonicTime(self.0) + span).0)
     }
 }
 

@@ -18,7 +18,7 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, ToReplicator};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::{Chunk, chunks};
 
@@ -51,7 +51,7 @@ const LIMITS: Limits = Limits {
 
 struct Rig {
     core: ConsumerCore,
-    now: Time,
+    now: MonotonicTime,
     log: Vec<v1::LoggedOperation>,
     first: OperationIndex,
     /// The table of the next epoch.
@@ -75,7 +75,7 @@ pub fn consumers(data: &[u8]) {
 pub(crate) fn run(data: &[u8]) -> Table {
     let mut rig = Rig {
         core: ConsumerCore::new(LIMITS, Planted::default(), 1),
-        now: Time(1),
+        now: MonotonicTime(1),
         log: Vec::new(),
         first: OperationIndex(1),
         loaded: Table::default(),

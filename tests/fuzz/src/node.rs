@@ -25,7 +25,7 @@ use raftlog_replicator::core::LogOperation;
 use raftlog_server::fuzzing::{self, PeerMessage};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, Op, OpId};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::{BTreeMap, VecDeque};
@@ -117,7 +117,7 @@ struct Rig {
     node: Node,
     disk: MemoryDisk,
     disk_queue: VecDeque<(OpId, Op)>,
-    now: Time,
+    now: MonotonicTime,
     next_id: u64,
     /// The snapshot that the node requested last from its replicator.
     order: Option<u64>,
@@ -207,7 +207,7 @@ fn config(retain_all: bool) -> NodeConfig {
 impl Rig {
     /// Starts a node; with `formed`, in a cluster with this many voters.
     fn start(voters: u32, formed: bool, retain_all: bool) -> Option<Self> {
-        let now = Time(1_000_000);
+        let now = MonotonicTime(1_000_000);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let node = Node::open(config(retain_all), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
         let mut rig = Self {

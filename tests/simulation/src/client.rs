@@ -10,7 +10,7 @@ use raftlog_application::entry::{Operation, SessionStamp};
 use raftlog_application::session::owner;
 use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::secrets;
 use crate::submissions::SubmissionNumber;
@@ -89,7 +89,7 @@ pub(crate) enum Request {
     /// Reads. `floor` is the highest index that any client knew to be committed before the request.
     Read { floor: OperationIndex },
     /// Appends an operation without a session, to measure the latency.
-    Measured { data: Bytes, sent: Time },
+    Measured { data: Bytes, sent: MonotonicTime },
 }
 
 impl Client {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// The rate of an exact clock.
 pub(crate) const TRUE_RATE: u64 = 1_000_000;
@@ -11,16 +11,16 @@ pub(crate) const TRUE_RATE: u64 = 1_000_000;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     /// True time of the last adjustment.
-    since: Time,
+    since: MonotonicTime,
     /// Clock time at that moment.
-    shown_then: Time,
+    shown_then: MonotonicTime,
     /// Microseconds on this clock per true second.
     rate: u64,
 }
 
 impl Clock {
     /// Creates a clock that shows `shown` at the true time `now`.
-    pub(crate) fn new(now: Time, shown: Time, rate: u64) -> Self {
+    pub(crate) fn new(now: MonotonicTime, shown: MonotonicTime, rate: u64) -> Self {
         Self {
             since: now,
             shown_then: shown,
@@ -29,29 +29,29 @@ impl Clock {
     }
 
     /// The clock time at the true time `now`.
-    pub(crate) fn shown(&self, now: Time) -> Time {
+    pub(crate) fn shown(&self, now: MonotonicTime) -> MonotonicTime {
         let passed = u128::from(now.0.saturating_sub(self.since.0)) * u128::from(self.rate);
         let passed = u64::try_from(passed / u128::from(TRUE_RATE)).unwrap_or(u64::MAX);
-        Time(self.shown_then.0.saturating_add(passed))
+        MonotonicTime(self.shown_then.0.saturating_add(passed))
     }
 
     /// The first true time at which the clock shows `shown`.
-    pub(crate) fn when(&self, shown: Time) -> Time {
-        if shown == Time::NEVER {
-            return Time::NEVER;
+    pub(crate) fn when(&self, shown: MonotonicTime) -> MonotonicTime {
+        if shown == MonotonicTime::NEVER {
+            return MonotonicTime::NEVER;
         }
         let remaining = u128::from(shown.0.saturating_sub(self.shown_then.0)) * u128::from(TRUE_RATE);
         let passed = u64::try_from(remaining.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX);
-        Time(self.since.0.saturating_add(passed))
+        MonotonicTime(self.since.0.saturating_add(passed))
     }
 
     /// Advances the clock.
-    pub(crate) fn jump(&mut self, now: Time, ahead: Duration) {
+    pub(crate) fn jump(&mut self, now: MonotonicTime, ahead: Duration) {
         *self = Self::new(now, self.shown(now) + ahead, self.rate);
     }
 
     /// Changes the rate.
-    pub(crate) fn drift(&mut self, now: Time, rate: u64) {
+    pub(crate) fn drift(&mut self, now: MonotonicTime, rate: u64) {
         *self = Self::new(now, self.shown(now), rate);
     }
 }
@@ -63,15 +63,21 @@ mod tests {
     #[test]
     fn true_time_of_a_deadline_is_exact() {
         for rate in [900_000, 999_999, TRUE_RATE, 1_000_001, 1_100_000] {
-            let mut clock = Clock::new(Time(1_000), Time(77), rate);
-            clock.jump(Time(5_000), Duration::from_secs(1));
-            clock.drift(Time(9_000), rate + 1);
+            let mut clock = Clock::new(MonotonicTime(1_000), MonotonicTime(77), rate);
+            clock.jump(MonotonicTime(5_000), Duration::from_secs(1));
+            clock.drift(MonotonicTime(9_000), rate + 1);
             for deadline in [1_100_000, 1_234_567, 98_765_432] {
-                let at = clock.when(Time(deadline));
-                assert!(clock.shown(at) >= Time(deadline), "{rate}: too early");
-                assert!(clock.shown(Time(at.0 - 1)) < Time(deadline), "{rate}: too late");
+                let at = clock.when(MonotonicTime(deadline));
+                assert!(clock.shown(at) >= MonotonicTime(deadline), "{rate}: too early");
+                assert!(
+                    clock.shown(MonotonicTime(at.0 - 1)) < MonotonicTime(deadline),
+                    "{rate}: too late"
+                );
             }
         }
-        assert_eq!(Clock::new(Time(0), Time(0), 1).when(Time::NEVER), Time::NEVER);
+        assert_eq!(
+            Clock::new(MonotonicTime(0), MonotonicTime(0), 1).when(MonotonicTime::NEVER),
+            MonotonicTime::NEVER
+        );
     }
 }

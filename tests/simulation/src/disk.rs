@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 /// Corruption of the content of a disk.
@@ -25,8 +25,8 @@ pub(crate) struct QueuedDisk {
     /// The space that other files leave.
     limit_bytes: u64,
     queue: VecDeque<(OpId, Op)>,
-    free_at: Time,
-    stalled_until: Time,
+    free_at: MonotonicTime,
+    stalled_until: MonotonicTime,
     fails_next: bool,
     /// Whether an operation has failed since the process started, which allows the process to stop.
     pub(crate) has_failed: bool,
@@ -37,7 +37,7 @@ pub(crate) struct QueuedDisk {
 pub(crate) enum Completion {
     Done(OpId, Result<Outcome, DiskError>),
     /// The disk is stalled until that time.
-    Later(Time),
+    Later(MonotonicTime),
     Nothing,
 }
 
@@ -47,8 +47,8 @@ impl QueuedDisk {
             content: MemoryDisk::new(volume_bytes),
             limit_bytes: volume_bytes,
             queue: VecDeque::new(),
-            free_at: Time(0),
-            stalled_until: Time(0),
+            free_at: MonotonicTime(0),
+            stalled_until: MonotonicTime(0),
             fails_next: false,
             has_failed: false,
             corruption: Corruption::None,
@@ -56,7 +56,13 @@ impl QueuedDisk {
     }
 
     /// Enqueues an operation and returns the time of its completion.
-    pub(crate) fn submit(&mut self, id: OpId, op: Op, now: Time, latency: Duration) -> Time {
+    pub(crate) fn submit(
+        &mut self,
+        id: OpId,
+        op: Op,
+        now: MonotonicTime,
+        latency: Duration,
+    ) -> MonotonicTime {
         self.queue.push_back((id, op));
         self.free_at = self.free_at.max(now) + latency;
         self.free_at
@@ -103,7 +109,7 @@ impl QueuedDisk {
     }
 
     /// Executes the first operation in the queue.
-    pub(crate) fn complete(&mut self, now: Time, random: &mut ChaCha8Rng) -> Completion {
+    pub(crate) fn complete(&mut self, now: MonotonicTime, random: &mut ChaCha8Rng) -> Completion {
         if now < self.stalled_until {
             return Completion::Later(self.stalled_until);
         }
@@ -126,14 +132,14 @@ impl QueuedDisk {
         Completion::Done(id, self.content.execute(&op))
     }
 
-    pub(crate) fn stall(&mut self, until: Time) {
+    pub(crate) fn stall(&mut self, until: MonotonicTime) {
         self.stalled_until = self.stalled_until.max(until);
         self.free_at = self.free_at.max(self.stalled_until);
     }
 
     /// Ends all faults.
     pub(crate) fn heal(&mut self, volume_bytes: u64) {
-        self.stalled_until = Time(0);
+        self.stalled_until = MonotonicTime(0);
         self.fails_next = false;
         self.limit_to(volume_bytes);
     }
@@ -146,7 +152,7 @@ impl QueuedDisk {
     /// sector survived.
     pub(crate) fn abandon(&mut self, power_fails: bool, random: &mut ChaCha8Rng) -> bool {
         let pending: Vec<Op> = self.queue.drain(..).map(|(_, op)| op).collect();
-        self.free_at = Time(0);
+        self.free_at = MonotonicTime(0);
         self.has_failed = false;
         if power_fails {
             self.content.power_failure(&pending, random)

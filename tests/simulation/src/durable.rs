@@ -7,7 +7,7 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Visit, Wal, WalOptions};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -84,7 +84,7 @@ impl DurableNode {
         disk: &mut MemoryDisk,
         random: &mut ChaCha8Rng,
     ) -> anyhow::Result<Option<Self>> {
-        let node = Node::open(config, disk, Time(1), ChaCha8Rng::from_rng(random))?;
+        let node = Node::open(config, disk, MonotonicTime(1), ChaCha8Rng::from_rng(random))?;
         let Some(raft) = node.raft() else {
             return Ok(None);
         };

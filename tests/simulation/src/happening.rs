@@ -14,7 +14,7 @@ use raftlog_history::{Compression, Search};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::CopiedOperations;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;
@@ -150,7 +150,7 @@ pub(crate) struct Lookup {
     pub(crate) through: OperationIndex,
     pub(crate) conditions: Vec<Condition>,
     /// The node gives up at this true time.
-    pub(crate) until: Time,
+    pub(crate) until: MonotonicTime,
 }
 
 /// A step between a driver and its state machine.
@@ -236,18 +236,18 @@ pub(crate) struct Entry {
 /// The scheduled events, ordered by time and then by the order of scheduling.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
-    entries: BTreeMap<(Time, u64), Entry>,
+    entries: BTreeMap<(MonotonicTime, u64), Entry>,
     scheduled: u64,
 }
 
 impl Agenda {
-    pub(crate) fn add(&mut self, at: Time, target: Target, happening: Happening) {
+    pub(crate) fn add(&mut self, at: MonotonicTime, target: Target, happening: Happening) {
         self.scheduled += 1;
         self.entries
             .insert((at, self.scheduled), Entry { target, happening });
     }
 
-    pub(crate) fn next(&mut self) -> Option<(Time, Entry)> {
+    pub(crate) fn next(&mut self) -> Option<(MonotonicTime, Entry)> {
         let ((at, _), entry) = self.entries.pop_first()?;
         Some((at, entry))
     }

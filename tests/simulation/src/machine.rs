@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use bytes::Bytes;
 use raftlog_proto::v1::StateMachineOutput;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 /// Number of registers.
 pub(crate) const REGISTERS: u8 = 4;
@@ -158,7 +158,7 @@ pub(crate) struct Machine {
     /// Number of the connection. Steps of earlier connections are ignored.
     pub(crate) epoch: u64,
     /// The state machine does not run before this time.
-    pub(crate) down_until: Time,
+    pub(crate) down_until: MonotonicTime,
     /// The index at which the replicator requested a copy of the state: the last operation that it had sent.
     pub(crate) copy_requested: Option<OperationIndex>,
     /// The state that is being copied.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_raft::ids::NodeNumber;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// The connection between two nodes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -15,7 +15,7 @@ struct Link {
     /// Number of earlier connections.
     epoch: u64,
     /// No message is sent before this time.
-    down_until: Time,
+    down_until: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
@@ -57,14 +57,14 @@ impl Network {
     }
 
     /// Breaks a connection. Both nodes notice by `known_at`.
-    pub(crate) fn break_link(&mut self, one: NodeNumber, other: NodeNumber, known_at: Time) {
+    pub(crate) fn break_link(&mut self, one: NodeNumber, other: NodeNumber, known_at: MonotonicTime) {
         let link = self.links.entry(pair(one, other)).or_default();
         link.epoch += 1;
         link.down_until = link.down_until.max(known_at);
     }
 
     /// The current connection; `None` while it is broken.
-    pub(crate) fn epoch(&self, from: NodeNumber, to: NodeNumber, now: Time) -> Option<u64> {
+    pub(crate) fn epoch(&self, from: NodeNumber, to: NodeNumber, now: MonotonicTime) -> Option<u64> {
         let link = self.links.get(&pair(from, to)).copied().unwrap_or_default();
         (now >= link.down_until).then_some(link.epoch)
     }
@@ -91,11 +91,11 @@ mod tests {
     #[test]
     fn messages_in_transit_are_lost_with_the_connection() {
         let mut network = Network::default();
-        let epoch = network.epoch(1, 2, Time(5)).unwrap();
-        network.break_link(2, 1, Time(9));
-        assert_eq!(network.epoch(1, 2, Time(8)), None);
+        let epoch = network.epoch(1, 2, MonotonicTime(5)).unwrap();
+        network.break_link(2, 1, MonotonicTime(9));
+        assert_eq!(network.epoch(1, 2, MonotonicTime(8)), None);
         assert!(!network.is_current(1, 2, epoch));
-        let next = network.epoch(2, 1, Time(9)).unwrap();
+        let next = network.epoch(2, 1, MonotonicTime(9)).unwrap();
         assert!(network.is_current(2, 1, next));
     }
 }

@@ -7,7 +7,7 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, ToReplicator};
 use raftlog_replicator::core::{Replicator, ReplicatorStreamId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::clock::Clock;
 use crate::cluster::{Process, Turn};
@@ -49,8 +49,8 @@ pub(crate) struct Pod {
     /// Events that arrived while the pod was suspended, in order; `None` while it is running.
     pub(crate) suspended: Option<VecDeque<Entry>>,
     /// Before this time the pod crashes soon after each start.
-    pub(crate) crash_loops_until: Time,
-    pub(crate) executor_slow_until: Time,
+    pub(crate) crash_loops_until: MonotonicTime,
+    pub(crate) executor_slow_until: MonotonicTime,
     /// The version of the node.
     pub(crate) supports: Supports,
     /// The version of the replicator: the highest feature level that it reports.
@@ -73,7 +73,7 @@ pub(crate) struct Pod {
 pub(crate) struct NodeProcess {
     pub(crate) node: Node,
     /// True time of the next scheduled tick.
-    pub(crate) tick_at: Time,
+    pub(crate) tick_at: MonotonicTime,
     /// Whether the log had a suspect tail at the last observation.
     pub(crate) was_suspect: bool,
     /// Reads that it had answered as leader at the last observation.
@@ -119,8 +119,8 @@ impl Pod {
             shared_bytes: None,
             machine: Machine::default(),
             suspended: None,
-            crash_loops_until: Time(0),
-            executor_slow_until: Time(0),
+            crash_loops_until: MonotonicTime(0),
+            executor_slow_until: MonotonicTime(0),
             supports: Supports::default(),
             replicator_level: FeatureLevel::LATEST,
             member: None,

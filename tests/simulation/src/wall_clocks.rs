@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, Term};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::verdict::{Verdict, demand};
 
@@ -54,12 +54,12 @@ impl WallClocks {
         self.jumped += ahead;
     }
 
-    pub(crate) fn shown(&self, number: NodeNumber, now: Time) -> UnixMicros {
+    pub(crate) fn shown(&self, number: NodeNumber, now: MonotonicTime) -> UnixMicros {
         date(now, self.offsets.get(&number).copied().unwrap_or(0))
     }
 
     /// Records the time that the leader of `term` gives to a submission when its monotonic clock shows `at`.
-    pub(crate) fn timed(&self, term: Term, at: Time, time: UnixMicros) -> Timed {
+    pub(crate) fn timed(&self, term: Term, at: MonotonicTime, time: UnixMicros) -> Timed {
         let is_right = |offset: i64| offset.abs() < YEAR / 2;
         Timed {
             term,
@@ -70,12 +70,12 @@ impl WallClocks {
     }
 
     /// The time of the slowest clock that there has been.
-    pub(crate) fn earliest(&self, now: Time) -> UnixMicros {
+    pub(crate) fn earliest(&self, now: MonotonicTime) -> UnixMicros {
         date(now, self.lowest)
     }
 
     /// The times that a leader may give to an operation now. One clock alone cannot take it into the future.
-    pub(crate) fn plausible(&self, now: Time) -> RangeInclusive<UnixMicros> {
+    pub(crate) fn plausible(&self, now: MonotonicTime) -> RangeInclusive<UnixMicros> {
         let tolerance = i64::try_from(TOLERANCE.as_micros()).expect("the value fits");
         date(now, self.lowest - tolerance)..=date(now + self.jumped, self.highest + tolerance)
     }
@@ -85,7 +85,7 @@ impl WallClocks {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timed {
     term: Term,
-    at: Time,
+    at: MonotonicTime,
     time: UnixMicros,
     /// No clock had been off by a year until then.
     were_clocks_right: bool,
@@ -106,7 +106,7 @@ impl Timed {
     }
 }
 
-fn date(now: Time, offset: i64) -> UnixMicros {
+fn date(now: MonotonicTime, offset: i64) -> UnixMicros {
     UnixMicros(now.0.saturating_add_signed(START + offset))
 }
 
@@ -122,7 +122,9 @@ mod tests {
             for &number in wrong {
                 clocks.set(number, YEAR);
             }
-            clocks.plausible(Time(5)).contains(&clocks.shown(1, Time(5)))
+            clocks
+                .plausible(MonotonicTime(5))
+                .contains(&clocks.shown(1, MonotonicTime(5)))
         };
         assert!(admits(3, &[]) && admits(3, &[1, 2]) && admits(1, &[1]));
         assert!(!admits(3, &[1]));

@@ -6,7 +6,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use tokio::time::sleep;
 
-use super::{ArchiverEvent, ArchiverSession, Backoff, LogCopier, RETRY_DELAYS};
+use super::{ArchiverEvent, ArchiverSession, ExponentialBackoff, LogCopier, RETRY_DELAYS};
 use crate::{
     contents::ArchiveContents,
     erasures::{self, ErasuresByIndex, apply},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The backoff is long, because each attempt may read the whole archive.
-const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, Duration::from_hours(1));
+const RETRIES: ExponentialBackoff = ExponentialBackoff::new(RETRY_DELAYS.0, Duration::from_hours(1));
 /// For the same reason, rules are applied at most this often within `erase_after`: daily by default.
 const PASSES_MAX: u32 = 7;
 /// Minimum interval between two checks of the rules.

@@ -6,7 +6,7 @@ use raftlog_proto::v1::LoggedOperation;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
-    ArchiverEvent, ArchiverSession, ArchiverSessionEnd, Backoff, RETRIES,
+    ArchiverEvent, ArchiverSession, ArchiverSessionEnd, ExponentialBackoff, RETRIES,
     resume::{self, ArchiverResumePoint},
 };
 use crate::{
@@ -36,7 +36,7 @@ type CopyStepResult = Result<Option<ArchiverSessionEnd>, ArchiveError>;
 pub(super) struct LogCopier<'a, S> {
     session: &'a ArchiverSession<'a, S>,
     chain: SegmentChain,
-    backoff: Backoff,
+    backoff: ExponentialBackoff,
     /// No write is tried before this time.
     retry_at: Instant,
     /// The last operation in the snapshot of the latest gap.

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ArchiverEvent, ArchiverSession, ArchiverStartTime, Backoff, LogCopier, RETRY_DELAYS};
+use super::{ArchiverEvent, ArchiverSession, ArchiverStartTime, ExponentialBackoff, LogCopier, RETRY_DELAYS};
 use crate::{
     contents::ArchiveContents,
     error::ArchiveError,
@@ -30,7 +30,7 @@ impl<S: ArchiveSource> ArchiverSession<'_, S> {
         }
         self.pause(self.until_next_snapshot(contents).await).await;
         loop {
-            let mut backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAY_MAX);
+            let mut backoff = ExponentialBackoff::new(RETRY_DELAYS.0, RETRY_DELAY_MAX);
             let mut is_tidy = loop {
                 let taken = self
                     .archive_snapshot(async |index| self.wait_for_log(index).await)

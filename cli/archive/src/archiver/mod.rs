@@ -20,7 +20,7 @@ use std::{
 
 use futures::{FutureExt as _, future::FusedFuture};
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::{
     sync::{Mutex, Notify, watch},
     time::{Instant, sleep, timeout},
@@ -42,7 +42,7 @@ use log_copier::LogCopier;
 
 /// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
+const RETRIES: ExponentialBackoff = ExponentialBackoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
 /// Time limit for the last write of an archiver that is stopped. Kubernetes kills it after 30 s.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{ArchiverEvent, ArchiverSession, Backoff, LogCopier, RETRIES};
+use super::{ArchiverEvent, ArchiverSession, ExponentialBackoff, LogCopier, RETRIES};
 use crate::{
     chain::{ChainMismatchError, SegmentChain},
     contents::ArchiveContents,
@@ -22,7 +22,8 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// Interval between checks of the older objects whose operations the cluster still has.
 const OLDER_INTERVAL: Duration = Duration::from_hours(24);
 /// The delays between requests for a snapshot while the end cannot be restored. Each may copy a large state.
-const SNAPSHOT_DELAYS: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
+const SNAPSHOT_DELAYS: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_mins(1), Duration::from_hours(1));
 /// The repair of a hole is abandoned for now if the cluster sends nothing for this time.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use raftlog_health::EndpointState;
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 
 use outage::EndpointOutage;
 
@@ -115,7 +115,7 @@ impl CircuitBreaker {
 
     /// The backoff of a queue after the failure of this attempt.
     pub(crate) fn backoff_after(&self, attempt: u32) -> Duration {
-        Backoff::new(self.backoff.first, self.backoff.longest).after(attempt.into())
+        ExponentialBackoff::new(self.backoff.first, self.backoff.longest).after(attempt.into())
     }
 
     /// The number of leases that may be worked on at a time. It keeps probes apart, so a probe that is cancelled needs no report.

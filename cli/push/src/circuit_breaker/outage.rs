@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 
 use super::{
     FailingQueueState, FailureAttribution, OutageEvidence, PushEndpointFailure, PushRequestPurpose,
@@ -118,7 +118,7 @@ impl EndpointOutage {
             OutageEvidence::Clear => LONGEST_WAIT_MIN,
             OutageEvidence::Ambiguous => LONGEST_AMBIGUOUS_WAIT_MIN,
         };
-        let backoff = Backoff::new(waits.first.max(WAIT_MIN), waits.longest.max(longest_min));
+        let backoff = ExponentialBackoff::new(waits.first.max(WAIT_MIN), waits.longest.max(longest_min));
         self.rounds += 1;
         self.probe_at = self.probe_at.max(now + backoff.after(self.rounds));
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,7 +19,8 @@ const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(3);
 /// Keys are fetched at least this often, because the issuer may have withdrawn a key.
 const REFRESH: Duration = Duration::from_hours(1);
 /// The waits after failures, unless a call needs keys earlier.
-const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_mins(1));
+const RETRIES: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_mins(1));
 /// Maximum time that a call waits for keys.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of calls that wait for keys. Anyone can invent a token that makes a call wait.

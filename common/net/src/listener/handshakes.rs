@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::metrics::counter::Counter;
 use raftlog_process::clock;
-use raftlog_time::bucket::Bucket;
+use raftlog_time::bucket::TokenBucket;
 use rustls::{AlertDescription as Alert, Error, PeerIncompatible};
 
 /// At most this many failures are logged in a row, and then one a second. The metric counts all.
@@ -17,7 +17,7 @@ const LINES_MAX: u32 = 10;
 pub(super) struct HandshakeFailureLog {
     port: &'static str,
     failures: Counter,
-    lines: Mutex<Bucket>,
+    lines: Mutex<TokenBucket>,
 }
 
 impl HandshakeFailureLog {
@@ -25,7 +25,7 @@ impl HandshakeFailureLog {
         Self {
             port,
             failures,
-            lines: Mutex::new(Bucket::new(LINES_MAX, 1)),
+            lines: Mutex::new(TokenBucket::new(LINES_MAX, 1)),
         }
     }
 

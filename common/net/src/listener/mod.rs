@@ -33,7 +33,7 @@ use tokio::time::{Sleep, sleep};
 use tokio_stream::Stream;
 
 use raftlog_process::clock;
-use raftlog_time::bucket::Bucket;
+use raftlog_time::bucket::TokenBucket;
 
 pub use connection::{CallerConnection, InboundConnection, mark_internal, mark_management};
 use handshakes::HandshakeFailureLog;
@@ -157,7 +157,7 @@ impl ConnectionLimiter {
             name,
             clients_max: self.max - reserved,
             port: Arc::new(port),
-            lines: Bucket::new(1, 1),
+            lines: TokenBucket::new(1, 1),
             pause: None,
             security: None,
             serves_http1: false,
@@ -229,7 +229,7 @@ pub struct BoundedListener {
     clients_max: usize,
     port: Arc<ListenerState>,
     /// Limits the rate of warnings in the log.
-    lines: Bucket,
+    lines: TokenBucket,
     pause: Option<Pin<Box<Sleep>>>,
     security: Option<PortSecurity>,
     serves_http1: bool,

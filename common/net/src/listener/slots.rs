@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// A connection on trial has at least this long for its first call, however many others arrive. A node calls at once. If many clients
 /// connect all the time, a longer time would let fewer of the nodes' attempts in.
@@ -43,7 +43,7 @@ pub(super) struct ConnectionSlotTable<S> {
 #[derive(Debug)]
 struct TrialConnection<S> {
     /// From this time on, a new connection may take this connection's slot.
-    replaceable_at: Time,
+    replaceable_at: MonotonicTime,
     _signal: S,
 }
 
@@ -76,7 +76,7 @@ impl<S> ConnectionSlotTable<S> {
     }
 
     /// Accepts a new connection, if there is a slot for it.
-    pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<AcceptOutcome> {
+    pub(super) fn accept(&mut self, now: MonotonicTime, signal: S) -> Option<AcceptOutcome> {
         let id = self.next;
         if (self.open() < self.max && self.has_slot_for_client()) || self.displace() {
             self.clients.insert(id, None);
@@ -122,7 +122,7 @@ impl<S> ConnectionSlotTable<S> {
                 self.trials.remove(&id);
                 self.clients.insert(id, None);
             }
-            Some(trial) => trial.replaceable_at = Time(0),
+            Some(trial) => trial.replaceable_at = MonotonicTime(0),
             None => {}
         }
         self.holds(id)
@@ -200,7 +200,7 @@ mod tests {
 
     use super::*;
 
-    const LATER: Time = Time(1_000_000);
+    const LATER: MonotonicTime = MonotonicTime(1_000_000);
 
     fn on_trial(id: InboundConnectionId, replaced: bool) -> AcceptOutcome {
         AcceptOutcome::OnTrial { id, replaced }
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn clients_cannot_take_the_reserve_and_nodes_get_in_whatever_clients_hold() {
         let mut slots = ConnectionSlotTable::new(4, 2);
-        let now = Time(0);
+        let now = MonotonicTime(0);
         assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(0)));
         assert_eq!(slots.accept(now, ()), Some(AcceptOutcome::Client(1)));
         assert_eq!(slots.accept(now, ()), Some(on_trial(2, false)));
@@ -233,12 +233,12 @@ mod tests {
     #[test]
     fn client_on_trial_stays_only_if_another_client_has_left() {
         let mut slots = ConnectionSlotTable::new(3, 2);
-        slots.accept(Time(0), ());
-        slots.accept(Time(0), ());
+        slots.accept(MonotonicTime(0), ());
+        slots.accept(MonotonicTime(0), ());
         assert!(slots.admit(0) && !slots.admit(1));
         // It is known to be a client, so it frees its slot before the trials of the others end.
-        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(2, false)));
-        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(3, true)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(on_trial(2, false)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(on_trial(3, true)));
         assert!(!slots.release(1), "it has lost its slot before");
         assert!(slots.release(0));
         assert!(slots.admit(2) && slots.holds(2));
@@ -248,10 +248,10 @@ mod tests {
     #[test]
     fn node_that_arrived_among_clients_leaves_its_slot_to_them() {
         let mut slots = ConnectionSlotTable::new(3, 1);
-        slots.accept(Time(0), ());
+        slots.accept(MonotonicTime(0), ());
         slots.mark_internal(0);
-        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(1)));
-        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(2)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(1)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(2)));
         assert_eq!(slots.accept(LATER, ()), None);
         assert_eq!((slots.open(), slots.internal()), (3, 1));
     }
@@ -260,7 +260,7 @@ mod tests {
     fn connections_that_manage_the_cluster_leave_slots_for_nodes() {
         let mut slots = ConnectionSlotTable::new(6, 4);
         for id in 0..6 {
-            slots.accept(Time(0), ());
+            slots.accept(MonotonicTime(0), ());
             slots.mark_management(id);
         }
         assert_eq!((slots.open(), slots.internal()), (6, 2));
@@ -288,17 +288,17 @@ mod tests {
     fn new_clients_take_the_slots_of_idle_clients_in_the_order_of_their_offers() {
         let mut slots = ConnectionSlotTable::new(5, 1);
         for _ in 0..5 {
-            slots.accept(Time(0), ());
+            slots.accept(MonotonicTime(0), ());
         }
         assert!(!slots.offer(4, ()), "it is on trial");
         assert!([3, 2, 1, 0].into_iter().all(|id| slots.offer(id, ())));
         assert!(slots.withdraw(3) && slots.release(2));
-        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(5)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(5)));
         assert_eq!(slots.displaced(), 0, "a slot was free");
-        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(6)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(6)));
         assert!(!slots.withdraw(1) && slots.holds(0));
         assert!(slots.admit(4) && !slots.holds(0));
-        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(7, false)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(on_trial(7, false)));
         assert!(!slots.admit(7) && slots.holds(3));
         assert_eq!((slots.open(), slots.displaced()), (5, 2));
     }
@@ -306,7 +306,7 @@ mod tests {
     #[test]
     fn port_without_a_reserve_refuses_connections_beyond_its_limit() {
         let mut slots = ConnectionSlotTable::new(1, 0);
-        assert_eq!(slots.accept(Time(0), ()), Some(AcceptOutcome::Client(0)));
+        assert_eq!(slots.accept(MonotonicTime(0), ()), Some(AcceptOutcome::Client(0)));
         assert_eq!(slots.accept(LATER, ()), None);
         assert!(slots.release(0));
         assert_eq!(slots.accept(LATER, ()), Some(AcceptOutcome::Client(1)));

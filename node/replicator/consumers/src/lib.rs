@@ -44,7 +44,7 @@ use raftlog_application::table::Table;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -65,7 +65,7 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A deadline that has always passed, so that the next poll does the work.
-const AT_ONCE: Time = Time(0);
+const AT_ONCE: MonotonicTime = MonotonicTime(0);
 
 /// Bounds that only tests change, to reach them with little data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,7 +156,7 @@ impl ConsumerCore {
     }
 
     /// Takes a message of the node. The driver passes [`ConsumersControl::End`] when the stream ends. Fails if the table is invalid.
-    pub fn control(&mut self, now: Time, control: ConsumersControl) -> Result<(), DecodeError> {
+    pub fn control(&mut self, now: MonotonicTime, control: ConsumersControl) -> Result<(), DecodeError> {
         match (control, &mut self.epoch) {
             (ConsumersControl::Load(part), _) => {
                 self.loaded.apply(&part);
@@ -232,7 +232,7 @@ impl ConsumerCore {
     }
 
     /// Takes the call of a client.
-    pub fn call(&mut self, now: Time, id: CallId, call: Call) -> Intake {
+    pub fn call(&mut self, now: MonotonicTime, id: CallId, call: Call) -> Intake {
         let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
             self.context.answer(id, Err(Refusal::NotLeading));
             return Intake::Taken;
@@ -248,7 +248,7 @@ impl ConsumerCore {
     }
 
     /// Takes the result of a read.
-    pub fn found(&mut self, now: Time, read: &Read, found: Found) {
+    pub fn found(&mut self, now: MonotonicTime, read: &Read, found: Found) {
         if let Some(epoch) = &mut self.epoch {
             epoch.found(now, read, found, &self.context);
         }
@@ -273,7 +273,7 @@ impl ConsumerCore {
     }
 
     /// Does everything that is due. `commit` is the replicator's commit index.
-    pub fn poll(&mut self, now: Time, commit: OperationIndex) -> Vec<Effect> {
+    pub fn poll(&mut self, now: MonotonicTime, commit: OperationIndex) -> Vec<Effect> {
         if let Some(epoch) = &mut self.epoch {
             epoch.poll(now, commit, &mut self.context);
         }
@@ -281,7 +281,7 @@ impl ConsumerCore {
     }
 
     /// When to poll again without an event. New commits need no poll, because a [`Purpose::Scan`] waits for them.
-    pub fn deadline(&self) -> Time {
-        self.epoch.as_ref().map_or(Time::NEVER, Epoch::deadline)
+    pub fn deadline(&self) -> MonotonicTime {
+        self.epoch.as_ref().map_or(MonotonicTime::NEVER, Epoch::deadline)
     }
 }

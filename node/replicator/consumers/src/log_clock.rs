@@ -1,17 +1,17 @@
 //! The time of the log, which all leaders share. A wait that is stored ends by that time, because the wall clocks of replicators may differ.
 
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 /// The node's latest report of the time of the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogClock {
     pub(crate) reported: UnixMicros,
-    pub(crate) reported_at: Time,
+    pub(crate) reported_at: MonotonicTime,
 }
 
 impl LogClock {
     /// The time of the log at a moment that is not before the report.
-    pub(crate) fn time_at(self, moment: Time) -> UnixMicros {
+    pub(crate) fn time_at(self, moment: MonotonicTime) -> UnixMicros {
         self.reported + (moment - self.reported_at)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_application::attributes::SUBMITTER_BYTES_MAX;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 
 use crate::api::{Refusal, require};
 use crate::filter;
@@ -220,7 +220,7 @@ impl Settings {
 
     /// The wait after this many failures. `random`, from 0 to 1, chooses the jitter. The wait stays within both bounds of the settings.
     pub(crate) fn backoff(&self, failures: u32, random: f64) -> Duration {
-        let wait = Backoff::new(self.backoff_min, self.backoff_max).after(failures.into());
+        let wait = ExponentialBackoff::new(self.backoff_min, self.backoff_max).after(failures.into());
         let shortest = wait.mul_f64(1.0 - JITTER).max(self.backoff_min);
         let longest = wait.mul_f64(1.0 + JITTER).min(self.backoff_max);
         shortest + longest.saturating_sub(shortest).mul_f64(random)

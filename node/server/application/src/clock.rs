@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::{MemberId, Term};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::consensus::{Body, Log, Message, WallClock};
 
@@ -39,11 +39,11 @@ const SLOWDOWN: i128 = 10;
 struct Offset(i128);
 
 impl Offset {
-    fn of(wall_clock: UnixMicros, now: Time) -> Self {
+    fn of(wall_clock: UnixMicros, now: MonotonicTime) -> Self {
         Self(i128::from(wall_clock.0) - i128::from(now.0))
     }
 
-    fn at(self, now: Time) -> UnixMicros {
+    fn at(self, now: MonotonicTime) -> UnixMicros {
         UnixMicros((self.0 + i128::from(now.0)).max(0).try_into().unwrap_or(u64::MAX))
     }
 
@@ -77,7 +77,7 @@ impl Medians {
 #[derive(Debug, Clone, Copy)]
 struct Jump {
     to: Offset,
-    since: Time,
+    since: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ pub(crate) struct Clocks {
     /// The lowest of all clocks that this member has read or heard since its start.
     slowest: Option<Offset>,
     /// The time of the last operation in the log, and when this member first saw it there. The operation is at least that old.
-    last_operation: (UnixMicros, Time),
+    last_operation: (UnixMicros, MonotonicTime),
     in_term: InTerm,
 }
 
@@ -99,13 +99,13 @@ struct InTerm {
     others: BTreeMap<MemberId, Offset>,
     medians: Option<Medians>,
     /// When to compute `medians` again.
-    due: Time,
+    due: MonotonicTime,
     jump: Option<Jump>,
 }
 
 impl Clocks {
     /// This member's clocks, as its messages carry them.
-    pub(crate) fn report(&self, now: Time) -> Option<WallClock> {
+    pub(crate) fn report(&self, now: MonotonicTime) -> Option<WallClock> {
         Some(WallClock {
             own: self.own?.at(now),
             trusted: self.trusted.map(|trusted| trusted.at(now)),
@@ -113,18 +113,18 @@ impl Clocks {
     }
 
     /// The time now, had no clock ever jumped ahead since this member's start. It keeps a jump from expiring idempotency keys early.
-    pub(crate) fn slowest(&self, now: Time) -> Option<UnixMicros> {
+    pub(crate) fn slowest(&self, now: MonotonicTime) -> Option<UnixMicros> {
         self.slowest.map(|slowest| slowest.at(now))
     }
 
     /// Notes the time of the last operation in the log.
-    pub(crate) fn observe_log(&mut self, now: Time, time: UnixMicros) {
+    pub(crate) fn observe_log(&mut self, now: MonotonicTime, time: UnixMicros) {
         if self.last_operation.0 != time {
             self.last_operation = (time, now);
         }
     }
 
-    fn read(&mut self, now: Time, wall_clock: UnixMicros) -> Offset {
+    fn read(&mut self, now: MonotonicTime, wall_clock: UnixMicros) -> Offset {
         let offset = Offset::of(wall_clock, now);
         self.slowest = Some(self.slowest.map_or(offset, |slowest| slowest.min(offset)));
         offset
@@ -140,7 +140,7 @@ impl Clocks {
     }
 
     /// Moves the trusted clock to the medians, unless that is a jump that has not lasted.
-    fn follow(&mut self, now: Time, medians: Medians) {
+    fn follow(&mut self, now: MonotonicTime, medians: Medians) {
         let earlier = self.in_term.jump.take();
         let Some(trusted) = self.trusted else {
             let agree = medians.lower.distance(medians.upper) <= DISAGREEMENT_MAX;
@@ -164,7 +164,7 @@ impl Clocks {
     }
 
     /// The clock that gives operations their time. It is never behind the time of the last operation in the log.
-    fn of_log(&self, now: Time, medians: Medians) -> Offset {
+    fn of_log(&self, now: MonotonicTime, medians: Medians) -> Offset {
         let trusted = self.trusted.unwrap_or(medians.lower);
         // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.
         let earliest = trusted.min(medians.upper);
@@ -180,7 +180,7 @@ impl Clocks {
     }
 
     /// Takes this member's wall clock.
-    pub(crate) fn set_own(&mut self, now: Time, wall_clock: UnixMicros) {
+    pub(crate) fn set_own(&mut self, now: MonotonicTime, wall_clock: UnixMicros) {
         self.own = Some(self.read(now, wall_clock));
     }
 
@@ -195,14 +195,20 @@ impl Clocks {
     }
 
     /// How far the time of the next operation is ahead of the wall clocks of the quorum of that term, in microseconds.
-    pub(crate) fn offset_of_log(&self, now: Time, term: Term) -> Option<i64> {
+    pub(crate) fn offset_of_log(&self, now: MonotonicTime, term: Term) -> Option<i64> {
         let medians = self.in_term.medians.filter(|_| self.in_term.term == term)?;
         let of_log = self.of_log(now, medians);
         Some(of_log.micros_ahead_of(medians.nearest_to(of_log)))
     }
 
     /// Takes the clocks in a message. `term` and `leader` are those of the receiver.
-    pub(crate) fn heard(&mut self, now: Time, message: &Message, term: Term, leader: Option<MemberId>) {
+    pub(crate) fn heard(
+        &mut self,
+        now: MonotonicTime,
+        message: &Message,
+        term: Term,
+        leader: Option<MemberId>,
+    ) {
         let Some(heard) = message.attachment.filter(|_| message.term >= term) else {
             return;
         };
@@ -224,7 +230,13 @@ impl Clocks {
     }
 
     /// The time for the next submission of `leader`, which is this member.
-    pub(crate) fn next_time(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) -> UnixMicros {
+    pub(crate) fn next_time(
+        &mut self,
+        now: MonotonicTime,
+        leader: MemberId,
+        term: Term,
+        log: &Log,
+    ) -> UnixMicros {
         let last = log.replicated_state().time;
         self.observe_log(now, last);
         self.estimate(now, leader, term, log);
@@ -239,7 +251,7 @@ impl Clocks {
     }
 
     /// Computes the medians if that is due. `leader` is this member.
-    pub(crate) fn estimate(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) {
+    pub(crate) fn estimate(&mut self, now: MonotonicTime, leader: MemberId, term: Term, log: &Log) {
         self.enter(term);
         if now < self.in_term.due {
             return;

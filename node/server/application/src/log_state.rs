@@ -10,7 +10,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::log::{Base, State};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::entry::{Entry, Payload, SessionStamp};
 use crate::keys::{Digest, KeyUse};
@@ -293,7 +293,7 @@ impl LogState {
     }
 
     /// Lets the keys age by the monotonic clock. The operations through `commit` are committed.
-    pub(crate) fn age_keys(&mut self, now: Time, commit: OperationIndex) {
+    pub(crate) fn age_keys(&mut self, now: MonotonicTime, commit: OperationIndex) {
         self.spared_keys.age(now, commit);
     }
 }

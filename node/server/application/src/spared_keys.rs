@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::keys::{Digest, KEY_AGE_MAX, KeyUse, Keys};
 
@@ -24,7 +24,7 @@ pub(crate) struct SparedKeys {
     /// All of `uses`, and those that they have replaced, in the order of the log.
     order: VecDeque<(OperationIndex, Digest)>,
     /// Commit indexes after `aged`, and when this member knew them.
-    commits: VecDeque<(OperationIndex, Time)>,
+    commits: VecDeque<(OperationIndex, MonotonicTime)>,
     /// This member has known the operations up to here for the whole life of a key.
     aged: OperationIndex,
 }
@@ -68,7 +68,7 @@ impl SparedKeys {
     }
 
     /// Notes the last committed operation, and drops the keys whose life is over.
-    pub(crate) fn age(&mut self, now: Time, commit: OperationIndex) {
+    pub(crate) fn age(&mut self, now: MonotonicTime, commit: OperationIndex) {
         let last = self.commits.back();
         if last.is_none_or(|&(index, at)| commit > index && now - at >= NOTE_INTERVAL) {
             self.commits.push_back((commit, now));
@@ -134,10 +134,10 @@ mod tests {
             both.append(key, day);
         }
         assert_eq!((both.known(), both.1.len()), (vec![2, 3, 4], 1));
-        both.1.age(Time(0), OperationIndex(3));
-        both.1.age(Time(DAY - 1), OperationIndex(4));
+        both.1.age(MonotonicTime(0), OperationIndex(3));
+        both.1.age(MonotonicTime(DAY - 1), OperationIndex(4));
         assert_eq!(both.known(), [2, 3, 4]);
-        both.1.age(Time(DAY), OperationIndex(4));
+        both.1.age(MonotonicTime(DAY), OperationIndex(4));
         assert_eq!((both.known(), both.1.len()), (vec![4], 0));
     }
 

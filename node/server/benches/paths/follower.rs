@@ -8,7 +8,7 @@ use raftlog_application::consensus::{AppendEntries, Body, Effect, Message};
 use raftlog_raft::Config;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -20,7 +20,7 @@ const FOLLOWER: u64 = 2;
 /// From a message with one entry, through its write to disk, to the acknowledgement.
 pub(super) struct Appends {
     raft: Replica,
-    now: Time,
+    now: MonotonicTime,
     entries: Entries,
     running_hash: u64,
     round: u64,
@@ -31,11 +31,17 @@ impl Appends {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
         let config = Config::new(id(FOLLOWER));
-        let mut raft = Replica::new(config, HardState::default(), empty_log(), random, Time(0));
-        raft.set_wall_clock(Time(0), WALL_CLOCK);
+        let mut raft = Replica::new(
+            config,
+            HardState::default(),
+            empty_log(),
+            random,
+            MonotonicTime(0),
+        );
+        raft.set_wall_clock(MonotonicTime(0), WALL_CLOCK);
         Self {
             raft,
-            now: Time(0),
+            now: MonotonicTime(0),
             entries: Entries::new(),
             running_hash: 0,
             round: 0,

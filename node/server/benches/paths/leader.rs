@@ -11,7 +11,7 @@ use raftlog_raft::durability::{HardState, Ticket};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::message::{AppendEntriesResponse, Full, VoteAnswer};
 use raftlog_raft::{Config, RoleName};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -24,7 +24,7 @@ const STEP: Duration = Duration::from_micros(10);
 /// A leader and its clock.
 struct Leader {
     raft: Replica,
-    now: Time,
+    now: MonotonicTime,
     operations: Operations,
     proposed: u64,
 }
@@ -44,7 +44,7 @@ impl Leader {
             HardState::default(),
             empty_log(),
             random,
-            Time(0),
+            MonotonicTime(0),
         );
         let now = raft.deadline();
         let mut leader = Self {

@@ -9,7 +9,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{Append, WalEvent};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::api::{
     BootstrapRefusal, ChangeRefusal, FromReplicator, Input, Output, Query, QueryRefusal, Refusal,
@@ -24,7 +24,7 @@ use super::store::FULL_DISK_RETRY_INTERVAL;
 use super::{Node, State};
 
 impl Node {
-    pub(super) fn handle_joining(&mut self, now: Time, input: Input) {
+    pub(super) fn handle_joining(&mut self, now: MonotonicTime, input: Input) {
         let State::Joining(joining) = &mut self.state else {
             return;
         };
@@ -146,7 +146,7 @@ impl Node {
     }
 
     /// Takes an event of the log while the node joins a cluster.
-    pub(super) fn joining_wal_event(&mut self, now: Time, event: &WalEvent<Entry>) {
+    pub(super) fn joining_wal_event(&mut self, now: MonotonicTime, event: &WalEvent<Entry>) {
         let State::Joining(joining) = &mut self.state else {
             return;
         };
@@ -162,7 +162,7 @@ impl Node {
                 joining.retry_full_disk = if *is_full || joining.identity_waits {
                     now + FULL_DISK_RETRY_INTERVAL
                 } else {
-                    Time::NEVER
+                    MonotonicTime::NEVER
                 };
             }
             _ => {}
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// The identity file had no space on the disk: it is written again later.
-    pub(super) fn identity_refused(&mut self, now: Time, error: &str) {
+    pub(super) fn identity_refused(&mut self, now: MonotonicTime, error: &str) {
         if let State::Joining(joining) = &mut self.state {
             joining.identity_waits = true;
             joining.retry_full_disk = now + FULL_DISK_RETRY_INTERVAL;
@@ -181,7 +181,7 @@ impl Node {
     }
 
     /// The membership is on disk: the node acts as a member from now on.
-    pub(super) fn joined(&mut self, now: Time) {
+    pub(super) fn joined(&mut self, now: MonotonicTime) {
         let State::Joining(joining) = &mut self.state else {
             return;
         };

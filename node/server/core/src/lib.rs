@@ -34,7 +34,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::SnapshotEvent;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome, WalEvent};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
@@ -78,7 +78,7 @@ pub struct Node {
     /// requests in progress.
     deferred: Vec<Input>,
     /// The time at which the deferred inputs stop waiting; [`Time::NEVER`] if they wait for an event, such as the commit of the level.
-    deferred_until: Time,
+    deferred_until: MonotonicTime,
     stopped: bool,
 }
 
@@ -141,7 +141,7 @@ impl Node {
     }
 
     /// When the next [`Input::Tick`] is due.
-    pub fn deadline(&self) -> Time {
+    pub fn deadline(&self) -> MonotonicTime {
         match &self.state {
             State::Joining(joining) => joining.deadline(),
             State::Member(member) => member.deadline().min(self.deferred_until),
@@ -157,7 +157,7 @@ impl Node {
     }
 
     /// Takes an event. After [`Output::Stop`] all events are ignored.
-    pub fn handle(&mut self, now: Time, input: Input) {
+    pub fn handle(&mut self, now: MonotonicTime, input: Input) {
         if self.stopped {
             return;
         }
@@ -177,7 +177,7 @@ impl Node {
         }
     }
 
-    fn handle_member(&mut self, now: Time, input: Input) {
+    fn handle_member(&mut self, now: MonotonicTime, input: Input) {
         let State::Member(member) = &mut self.state else {
             return;
         };
@@ -238,7 +238,7 @@ impl Node {
     }
 
     /// Returns the actions for the caller. The more events came since the last call, the larger the batches.
-    pub fn outputs(&mut self, now: Time) -> Vec<Output> {
+    pub fn outputs(&mut self, now: MonotonicTime) -> Vec<Output> {
         if !self.stopped {
             self.release_deferred(now);
             if let State::Member(member) = &mut self.state
@@ -258,10 +258,10 @@ impl Node {
     }
 
     /// Handles the deferred inputs, unless they still have to wait.
-    fn release_deferred(&mut self, now: Time) {
+    fn release_deferred(&mut self, now: MonotonicTime) {
         let raft = self.raft().filter(|_| !self.deferred.is_empty());
         let until = raft.and_then(|raft| raft.proposals_wait_until(now));
-        self.deferred_until = until.unwrap_or(Time::NEVER);
+        self.deferred_until = until.unwrap_or(MonotonicTime::NEVER);
         if until.is_none() {
             for input in std::mem::take(&mut self.deferred) {
                 self.handle_member(now, input);
@@ -270,7 +270,7 @@ impl Node {
     }
 
     /// Records in the identity file that this member was removed, for the next start.
-    fn store_removal(&mut self, now: Time) {
+    fn store_removal(&mut self, now: MonotonicTime) {
         if let State::Member(member) = &mut self.state
             && let Some(removed_by) = member.removal_to_store(now)
         {
@@ -284,7 +284,7 @@ impl Node {
             .push(Output::Disk(STORE_IDENTITY, self.identity.store()));
     }
 
-    fn identity_stored(&mut self, now: Time, result: Result<Outcome, DiskError>) {
+    fn identity_stored(&mut self, now: MonotonicTime, result: Result<Outcome, DiskError>) {
         let full = match result {
             Ok(_) => None,
             Err(error) if error.kind == DiskErrorKind::Full => Some(error),
@@ -298,7 +298,7 @@ impl Node {
         }
     }
 
-    fn disk_done(&mut self, now: Time, id: OpId, result: Result<Outcome, DiskError>) {
+    fn disk_done(&mut self, now: MonotonicTime, id: OpId, result: Result<Outcome, DiskError>) {
         match self.store.complete(id, result) {
             Ok(events) => {
                 for event in events {
@@ -312,7 +312,7 @@ impl Node {
         }
     }
 
-    fn wal_event(&mut self, now: Time, event: WalEvent<Entry>) {
+    fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<Entry>) {
         if let WalEvent::Full(is_full) = event {
             if is_full {
                 let line = "has a full disk: as Leader it hands over to a node with room, and refuses submissions until there is any";
@@ -327,7 +327,7 @@ impl Node {
         }
     }
 
-    fn snapshot_event(&mut self, now: Time, event: SnapshotEvent) {
+    fn snapshot_event(&mut self, now: MonotonicTime, event: SnapshotEvent) {
         if let SnapshotEvent::Full(is_full) = event {
             if is_full {
                 let line = "has no room on its disk for a snapshot: it is written once there is";

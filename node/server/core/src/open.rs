@@ -6,7 +6,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, OpenError};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use super::api::{Bounds, NodeConfig, Output};
@@ -25,7 +25,7 @@ impl Node {
     pub fn open(
         config: NodeConfig,
         disk: &mut dyn Disk,
-        now: Time,
+        now: MonotonicTime,
         mut random: ChaCha8Rng,
     ) -> Result<Self, OpenError> {
         let found = Identity::load(disk)?;
@@ -72,7 +72,7 @@ impl Node {
             outputs,
             stopped: false,
             deferred: Vec::new(),
-            deferred_until: Time::NEVER,
+            deferred_until: MonotonicTime::NEVER,
         })
     }
 }
@@ -94,7 +94,7 @@ pub(super) fn start_member(
     log_budget: LogBudget,
     recovered: Recovered,
     random: &ChaCha8Rng,
-    now: Time,
+    now: MonotonicTime,
 ) -> ClusterMember {
     let Recovered {
         log,
@@ -139,7 +139,7 @@ pub(super) fn start_member(
     ClusterMember::new(raft, parts)
 }
 
-fn start_joining(config: &NodeConfig, id: MemberId, now: Time) -> Joining {
+fn start_joining(config: &NodeConfig, id: MemberId, now: MonotonicTime) -> Joining {
     let member = own_member(config, id);
     let mut formation = Formation::new(member, config.initial_peers.clone(), now);
     if config.was_removed {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::api::{
     ConditionUse, ConsumerUse, Disks, KeyUse, Outline, ReadCounts, ReplicatorView, RetainedLog, SessionUse,
@@ -13,7 +13,7 @@ use super::{Node, State};
 
 impl Node {
     /// The outline of the node's current status.
-    pub fn outline(&self, now: Time) -> Outline {
+    pub fn outline(&self, now: MonotonicTime) -> Outline {
         match &self.state {
             State::Joining(joining) => Outline {
                 standing: Standing {
@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// The node's current status.
-    pub fn status(&self, now: Time) -> Status {
+    pub fn status(&self, now: MonotonicTime) -> Status {
         let mut status = self.status_from(self.outline(now));
         match &self.state {
             State::Joining(_) => status.was_removed = self.config.was_removed,

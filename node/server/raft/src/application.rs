@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::effect::Effect;
 use crate::ids::{MemberId, Term};
@@ -45,7 +45,7 @@ pub trait Application: Debug + Sized {
     /// A valid message has arrived. `term` and `leader` are those of this member before it handles the message.
     fn received(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         message: &MessageOf<Self>,
         term: Term,
         leader: Option<MemberId>,
@@ -53,5 +53,5 @@ pub trait Application: Debug + Sized {
     );
 
     /// The attachment for the messages of a flush.
-    fn attachment(&mut self, now: Time, state: &Self::State) -> Option<Self::Attachment>;
+    fn attachment(&mut self, now: MonotonicTime, state: &Self::State) -> Option<Self::Attachment>;
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
 use crate::ids::{LogIndex, MemberId, Term};
@@ -67,9 +67,9 @@ struct Pending {
     ticket: Ticket,
     /// Last index of the log once this write is on disk.
     last: LogIndex,
-    since: Time,
+    since: MonotonicTime,
     /// When the quorum committed all of its entries, though this member's disk had not written them.
-    committed_at: Option<Time>,
+    committed_at: Option<MonotonicTime>,
 }
 
 /// Writes in the order in which they were submitted, and the part of the log that is on disk.
@@ -80,7 +80,7 @@ pub struct Durability {
     pending: VecDeque<Pending>,
     persisted: LogIndex,
     /// When the disk last completed a write.
-    completed_at: Time,
+    completed_at: MonotonicTime,
 }
 
 impl Durability {
@@ -91,7 +91,7 @@ impl Durability {
             done: 0,
             pending: VecDeque::new(),
             persisted,
-            completed_at: Time::default(),
+            completed_at: MonotonicTime::default(),
         }
     }
 
@@ -111,7 +111,7 @@ impl Durability {
     }
 
     /// Records a write that was submitted, after which the log ends at `last`.
-    pub fn issue(&mut self, last: LogIndex, now: Time) -> Ticket {
+    pub fn issue(&mut self, last: LogIndex, now: MonotonicTime) -> Ticket {
         self.issued += 1;
         self.pending.push_back(Pending {
             ticket: self.issued,
@@ -142,7 +142,7 @@ impl Durability {
     }
 
     /// All writes through that ticket are on disk.
-    pub fn complete(&mut self, through: Ticket, now: Time) {
+    pub fn complete(&mut self, through: Ticket, now: MonotonicTime) {
         assert!(through <= self.issued, "ticket {through} was never issued");
         self.done = self.done.max(through);
         self.completed_at = now;
@@ -153,14 +153,14 @@ impl Durability {
 
     /// Since when the disk has pending writes and has completed none. A member whose disk is stalled does not campaign, but a leader does
     /// not step down for that alone: [`Durability::committed_unwritten_since`] decides that.
-    pub fn waiting_since(&self) -> Option<Time> {
+    pub fn waiting_since(&self) -> Option<MonotonicTime> {
         let oldest = self.pending.front()?;
         Some(oldest.since.max(self.completed_at))
     }
 
     /// Records that the commit index has advanced to `index`. Each pending write that ends at or before `index` keeps the time at which
     /// that first held, which shows how far this disk lags behind those of the quorum.
-    pub fn committed(&mut self, index: LogIndex, now: Time) {
+    pub fn committed(&mut self, index: LogIndex, now: MonotonicTime) {
         let end = self.pending.partition_point(|pending| pending.last <= index);
         let new = self.pending.range_mut(..end).rev();
         new.take_while(|pending| pending.committed_at.is_none())
@@ -169,7 +169,7 @@ impl Durability {
 
     /// Since when the entries of the oldest pending write have been committed: the disks of a quorum were faster.
     /// Only such a lag makes a leader step down for a slow disk, because another leader would not help if all disks were slow.
-    pub fn committed_unwritten_since(&self) -> Option<Time> {
+    pub fn committed_unwritten_since(&self) -> Option<MonotonicTime> {
         self.pending.front()?.committed_at
     }
 }
@@ -181,38 +181,38 @@ mod tests {
     #[test]
     fn truncated_entries_of_a_pending_write_do_not_count() {
         let mut disk = Durability::new(LogIndex(0));
-        let first = disk.issue(LogIndex(5), Time(1));
+        let first = disk.issue(LogIndex(5), MonotonicTime(1));
         disk.truncate(LogIndex(3));
-        let second = disk.issue(LogIndex(4), Time(2));
-        disk.complete(first, Time(3));
+        let second = disk.issue(LogIndex(4), MonotonicTime(2));
+        disk.complete(first, MonotonicTime(3));
         assert_eq!(disk.persisted(), LogIndex(2), "entries 3..=5 were truncated");
         assert_eq!(
             disk.waiting_since(),
-            Some(Time(3)),
+            Some(MonotonicTime(3)),
             "it has just completed a write"
         );
-        disk.complete(second, Time(4));
+        disk.complete(second, MonotonicTime(4));
         assert_eq!((disk.persisted(), disk.waiting_since()), (LogIndex(4), None));
     }
 
     #[test]
     fn pending_write_records_when_its_entries_were_committed() {
         let mut disk = Durability::new(LogIndex(0));
-        let first = disk.issue(LogIndex(2), Time(1));
-        let second = disk.issue(LogIndex(4), Time(2));
-        disk.issue(LogIndex(5), Time(3));
-        disk.committed(LogIndex(1), Time(4));
+        let first = disk.issue(LogIndex(2), MonotonicTime(1));
+        let second = disk.issue(LogIndex(4), MonotonicTime(2));
+        disk.issue(LogIndex(5), MonotonicTime(3));
+        disk.committed(LogIndex(1), MonotonicTime(4));
         assert_eq!(
             disk.committed_unwritten_since(),
             None,
             "only part of the oldest write"
         );
-        disk.committed(LogIndex(2), Time(5));
-        disk.committed(LogIndex(4), Time(6));
-        assert_eq!(disk.committed_unwritten_since(), Some(Time(5)));
-        disk.complete(first, Time(7));
-        assert_eq!(disk.committed_unwritten_since(), Some(Time(6)));
-        disk.complete(second, Time(8));
+        disk.committed(LogIndex(2), MonotonicTime(5));
+        disk.committed(LogIndex(4), MonotonicTime(6));
+        assert_eq!(disk.committed_unwritten_since(), Some(MonotonicTime(5)));
+        disk.complete(first, MonotonicTime(7));
+        assert_eq!(disk.committed_unwritten_since(), Some(MonotonicTime(6)));
+        disk.complete(second, MonotonicTime(8));
         assert_eq!(disk.committed_unwritten_since(), None);
     }
 

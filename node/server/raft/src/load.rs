@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::ids::OperationIndex;
 
@@ -15,7 +15,7 @@ pub const PERIOD: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     /// The start of the current period.
-    since: Time,
+    since: MonotonicTime,
     /// The last operation of the log at that time.
     last_before: OperationIndex,
     /// Whether the previous period reached [`OPERATIONS_MAX`].
@@ -24,7 +24,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Takes the last operation of the log, which a truncation lowers.
-    pub(crate) fn observe(&mut self, now: Time, last: OperationIndex) {
+    pub(crate) fn observe(&mut self, now: MonotonicTime, last: OperationIndex) {
         let is_full = last >= self.last_before.saturating_add(OPERATIONS_MAX);
         if is_full || now >= self.since + PERIOD {
             self.since = now;

@@ -17,7 +17,7 @@ use raftlog_raft::Capacity;
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::message::AppendEntriesResponse;
 use raftlog_storage::{Completion, Op, OpId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -77,10 +77,10 @@ pub(crate) struct Core {
     /// The node's outline after the last batch.
     outline: Outline,
     /// The time at which a changed status was last published. `Command::Status` resets it, so that its batch publishes at once.
-    published_at: Time,
+    published_at: MonotonicTime,
     /// True if the last batch came too soon after `published_at` to be published, so that the published status may be out of date.
     unpublished: bool,
-    wall_clock_due: Time,
+    wall_clock_due: MonotonicTime,
     /// The ID that was assigned last. The first ID is 1, so no request has `PLACEHOLDER_ID`.
     next_request: RequestId,
     /// The callers of [`Command::Ask`].
@@ -116,9 +116,9 @@ impl Core {
             node,
             edges,
             number: status.node,
-            published_at: Time::default(),
+            published_at: MonotonicTime::default(),
             unpublished: true,
-            wall_clock_due: Time::default(),
+            wall_clock_due: MonotonicTime::default(),
             next_request: 0,
             waiters: BTreeMap::new(),
             requests: Requests::default(),
@@ -197,7 +197,7 @@ impl Core {
     /// Passes the wall clock and the free space to the node if that is due, and returns the current time.
     ///
     /// A node that is no member yet ignores these inputs, and can become a member in any batch. So it gets them in every batch.
-    fn report_host(&mut self, now: Time) -> Time {
+    fn report_host(&mut self, now: MonotonicTime) -> MonotonicTime {
         if now < self.wall_clock_due {
             return now;
         }
@@ -229,7 +229,7 @@ impl Core {
     }
 
     /// Takes the commands in their order, except that submissions wait for space in the log.
-    fn take_all(&mut self, now: Time, commands: impl Iterator<Item = Command>) {
+    fn take_all(&mut self, now: MonotonicTime, commands: impl Iterator<Item = Command>) {
         let mut capacity = self.capacity();
         for command in commands {
             // A submission counts as at most the whole capacity. A larger one would otherwise never fit, even with nothing uncommitted.
@@ -261,7 +261,7 @@ impl Core {
             .map_or(Capacity::UNLIMITED, |raft| raft.capacity())
     }
 
-    fn take(&mut self, now: Time, command: Command) {
+    fn take(&mut self, now: MonotonicTime, command: Command) {
         match command {
             Command::Submit(submit) => self.submit(now, submit),
             Command::Input(input @ Input::SubjectsFound { id, .. }) => {
@@ -313,14 +313,14 @@ impl Core {
             }
             Command::Status(answer) => {
                 // The metrics must not be older than a status that the caller has seen.
-                self.published_at = Time::default();
+                self.published_at = MonotonicTime::default();
                 // The caller may have given up.
                 let _ = answer.send(Arc::new(self.current_status(now)));
             }
         }
     }
 
-    fn submit(&mut self, now: Time, submit: Submit) {
+    fn submit(&mut self, now: MonotonicTime, submit: Submit) {
         let Submit {
             mut request,
             reservation,
@@ -339,7 +339,7 @@ impl Core {
     }
 
     /// Passes on an input that may append the operations of a request with that trace context.
-    fn handle_traced(&mut self, now: Time, input: Input, trace: Option<Box<TraceContext>>) {
+    fn handle_traced(&mut self, now: MonotonicTime, input: Input, trace: Option<Box<TraceContext>>) {
         let Some(context) = trace else {
             return self.node.handle(now, input);
         };
@@ -354,7 +354,7 @@ impl Core {
     }
 
     /// Carries out the node's outputs and publishes its status.
-    fn carry_out(&mut self, now: Time) {
+    fn carry_out(&mut self, now: MonotonicTime) {
         for input in std::mem::take(&mut self.follow_up) {
             self.node.handle(now, input);
         }
@@ -383,7 +383,7 @@ impl Core {
     }
 
     /// Builds the status. If it has changed, publishes it and the metrics that follow from it.
-    fn publish(&mut self, now: Time) {
+    fn publish(&mut self, now: MonotonicTime) {
         let before = Arc::clone(&self.edges.published.borrow());
         let status = self.current_status(now);
         if status != *before {
@@ -393,7 +393,7 @@ impl Core {
         }
     }
 
-    fn current_status(&self, now: Time) -> Status {
+    fn current_status(&self, now: MonotonicTime) -> Status {
         Status {
             unreachable: self.edges.peers.unreachable(),
             ..self.node.status(now)

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::grpc::limits::BYTES_MAX;
 
@@ -18,7 +18,7 @@ struct Waiting<T> {
     submission: T,
     bytes: usize,
     /// The end of [`WAIT_MAX`].
-    until: Time,
+    until: MonotonicTime,
 }
 
 /// The waiting submissions, in the order of their arrival.
@@ -46,8 +46,10 @@ impl<T> Held<T> {
         self.queue.is_empty()
     }
 
-    pub(super) fn deadline(&self) -> Time {
-        self.queue.front().map_or(Time::NEVER, |first| first.until)
+    pub(super) fn deadline(&self) -> MonotonicTime {
+        self.queue
+            .front()
+            .map_or(MonotonicTime::NEVER, |first| first.until)
     }
 
     /// Whether the first submission fits into `space`.
@@ -55,7 +57,7 @@ impl<T> Held<T> {
         self.queue.front().is_some_and(|first| first.bytes <= space)
     }
 
-    pub(super) fn push(&mut self, now: Time, submission: T, bytes: usize) {
+    pub(super) fn push(&mut self, now: MonotonicTime, submission: T, bytes: usize) {
         self.bytes += bytes;
         self.queue.push_back(Waiting {
             submission,
@@ -68,7 +70,7 @@ impl<T> Held<T> {
     ///
     /// The held bytes are also checked against [`BYTES_MAX`] here, because requests that open sessions reserve nothing and could otherwise
     /// pile up.
-    pub(super) fn pop(&mut self, now: Time, space: usize) -> Option<T> {
+    pub(super) fn pop(&mut self, now: MonotonicTime, space: usize) -> Option<T> {
         let is_due = self.fits(space) || self.deadline() <= now || self.bytes > BYTES_MAX;
         let Waiting {
             submission, bytes, ..
@@ -85,7 +87,7 @@ mod tests {
     #[test]
     fn submissions_wait_in_order_for_space_their_time_or_the_limit() {
         let mut held = Held::default();
-        let now = Time::default();
+        let now = MonotonicTime::default();
         let taken = |held: &mut Held<char>, now, space| -> String {
             std::iter::from_fn(|| held.pop(now, space)).collect()
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
@@ -49,7 +49,7 @@ impl Announcer {
     pub(crate) async fn run(self) {
         let mut watch = self.core.watch();
         let mut reported = BTreeMap::new();
-        let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
+        let mut intervals = ExponentialBackoff::new(INTERVAL_MIN, INTERVAL_MAX);
         let mut is_logged = false;
         loop {
             let moved = watch.wait_for(|status| self.listed(status).is_some()).await;

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use raftlog_net::dns::{AsyncSocket, DialedChannel, DnsCache};
 use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_text::root_cause;
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use raftlog_tls::{Client, Security, Settings};
 use tonic::transport::{Channel, Endpoint};
 
@@ -148,7 +148,8 @@ fn settings(timeout: Duration) -> impl FnOnce(Endpoint) -> Endpoint {
 }
 
 /// The waits before a link connects again.
-pub(crate) const RECONNECTS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+pub(crate) const RECONNECTS: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Why a call failed. The text of a status itself has a dump of its source.
 pub(super) fn describe(status: &tonic::Status) -> String {

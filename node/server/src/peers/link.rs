@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, bail};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
-use raftlog_time::{Backoff, jitter};
+use raftlog_time::{ExponentialBackoff, jitter};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -136,7 +136,7 @@ impl Link {
     }
 
     /// Records that the peer has responded, which ends the backoff.
-    fn responded(&self, backoff: &mut Backoff) {
+    fn responded(&self, backoff: &mut ExponentialBackoff) {
         if backoff.failures() > 0 {
             self.addresses.clear(self.peer.id);
             backoff.reset();
@@ -162,7 +162,7 @@ impl Link {
         channel: Channel,
         first: Option<Outgoing>,
         queue: &mut mpsc::Receiver<Outgoing>,
-        backoff: &mut Backoff,
+        backoff: &mut ExponentialBackoff,
     ) -> End {
         let client = RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -283,7 +283,7 @@ impl Link {
         requests: &mpsc::Sender<v1::AppendEntriesRequest>,
         responses: &mut Streaming<v1::AppendEntriesResponse>,
         request: v1::AppendEntriesRequest,
-        backoff: &mut Backoff,
+        backoff: &mut ExponentialBackoff,
     ) -> anyhow::Result<()> {
         loop {
             tokio::select! {
@@ -299,7 +299,7 @@ impl Link {
     async fn handle_response(
         &self,
         response: Result<Option<v1::AppendEntriesResponse>, tonic::Status>,
-        backoff: &mut Backoff,
+        backoff: &mut ExponentialBackoff,
     ) -> anyhow::Result<()> {
         let response = match response {
             Ok(Some(response)) => response,

@@ -15,7 +15,7 @@ use raftlog_replicate_log::relayed::REJECTS_ERASURE;
 use raftlog_replicate_log::{
     ACCEPTS_PACKED_FEED, FromReplicator, NodeHandshake, OperationResult, PROTOCOL_VERSION, unpack_feed,
 };
-use raftlog_time::{Backoff, jitter};
+use raftlog_time::{ExponentialBackoff, jitter};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -120,7 +120,7 @@ impl ReplicatorLink {
         status.cluster_id
     }
 
-    async fn stream(&self, cluster: ClusterId, requires_tls: bool, backoff: &mut Backoff) -> End {
+    async fn stream(&self, cluster: ClusterId, requires_tls: bool, backoff: &mut ExponentialBackoff) -> End {
         let channel = match self
             .dialer
             .open_replicator(&self.config.replicator, requires_tls, TIMEOUT)
@@ -190,7 +190,7 @@ impl ReplicatorLink {
         mut messages: mpsc::Receiver<Result<ToReplicator, StreamEnd>>,
         requests: mpsc::Sender<v1::ReplicateLogRequest>,
         responses: Response<Streaming<v1::ReplicateLogResponse>>,
-        backoff: &mut Backoff,
+        backoff: &mut ExponentialBackoff,
     ) -> End {
         let accepts_packed = responses.metadata().contains_key(ACCEPTS_PACKED_FEED);
         let mut responses = responses.into_inner();

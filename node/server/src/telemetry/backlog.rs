@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutionBacklog, ExecutionPace};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// An executor that completes nothing for this long, although operations wait, has stalled.
 const STALLED_MAX: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const SAMPLES_MAX: usize = 256;
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
     index: OperationIndex,
-    at: Time,
+    at: MonotonicTime,
 }
 
 /// The operations that wait for the replicator.
@@ -41,7 +41,12 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     /// `executed` is `None` while the replicator is not connected.
-    pub(crate) fn observe(&mut self, committed: OperationIndex, executed: Option<OperationIndex>, now: Time) {
+    pub(crate) fn observe(
+        &mut self,
+        committed: OperationIndex,
+        executed: Option<OperationIndex>,
+        now: MonotonicTime,
+    ) {
         let Some(executed) = executed.filter(|executed| *executed < committed) else {
             self.commits.clear();
             return;
@@ -81,7 +86,7 @@ impl Backlog {
     }
 
     /// `None` while nothing waits.
-    pub(crate) fn report(&self, now: Time) -> Option<ExecutionBacklog> {
+    pub(crate) fn report(&self, now: MonotonicTime) -> Option<ExecutionBacklog> {
         let waited = now - self.commits.front()?.at;
         let stalled = now - self.executed.at;
         let remaining = self.remaining().unwrap_or_default();
@@ -121,7 +126,7 @@ mod tests {
     /// The report after so many seconds, given the committed and the executed index at each second.
     fn after(seconds: u64, indexes: impl Fn(u64) -> (u64, u64)) -> Option<ExecutionBacklog> {
         let mut backlog = Backlog::default();
-        let at = |second| Time(0) + Duration::from_secs(second);
+        let at = |second| MonotonicTime(0) + Duration::from_secs(second);
         for second in 0..=seconds {
             let (committed, executed) = indexes(second);
             backlog.observe(

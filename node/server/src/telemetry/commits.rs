@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use prometheus_client::metrics::histogram::Histogram;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use raftlog_trace::{Kind, Span, TraceContext, operations};
 
 use raftlog_core::{Node, Outline, Role};
@@ -15,7 +15,7 @@ use super::timings::CommitTimes;
 #[derive(Default)]
 pub(crate) struct Commits {
     /// The last operation of each batch, and the time of its append.
-    batches: VecDeque<(OperationIndex, Time)>,
+    batches: VecDeque<(OperationIndex, MonotonicTime)>,
     /// The last operation of each traced request, and its span.
     spans: VecDeque<(Term, OperationIndex, Span)>,
     pub(crate) times: CommitTimes,
@@ -47,7 +47,13 @@ impl Commits {
     }
 
     /// Takes the outlines before and after a batch of inputs, and the time of the batch.
-    pub(crate) fn observe(&mut self, before: &Outline, after: &Outline, now: Time, seconds: &Histogram) {
+    pub(crate) fn observe(
+        &mut self,
+        before: &Outline,
+        after: &Outline,
+        now: MonotonicTime,
+        seconds: &Histogram,
+    ) {
         let leads = after.standing.role == Role::Leader;
         if !leads || after.standing.term != before.standing.term {
             self.batches.clear();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_application::attributes::resembles_prefix;
 use raftlog_core::Condition;
 use raftlog_process::clock;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// A subject is named once within this time.
 const INTERVAL: Duration = Duration::from_mins(10);
@@ -15,7 +15,7 @@ const SUBJECTS_MAX: usize = 10;
 
 /// The recent warnings, with their times. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct PrefixWarnings(Arc<Mutex<Vec<(String, Time)>>>);
+pub(crate) struct PrefixWarnings(Arc<Mutex<Vec<(String, MonotonicTime)>>>);
 
 impl PrefixWarnings {
     /// Logs a warning for those of these valid conditions that need one.
@@ -31,7 +31,7 @@ impl PrefixWarnings {
     }
 
     /// Whether the subject may be named now. If so, it counts as named.
-    fn admit(&self, now: Time, subject: &str) -> bool {
+    fn admit(&self, now: MonotonicTime, subject: &str) -> bool {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|(_, at)| now < *at + INTERVAL);
         let is_due = recent.len() < SUBJECTS_MAX && recent.iter().all(|(named, _)| named != subject);
@@ -67,10 +67,10 @@ mod tests {
     #[test]
     fn warnings_are_limited_and_return_later() {
         let warnings = PrefixWarnings::default();
-        assert!(warnings.admit(Time(0), "a/"));
-        assert!(!warnings.admit(Time(1), "a/"));
-        let named = (0..100).filter(|number| warnings.admit(Time(1), &format!("{number}/")));
+        assert!(warnings.admit(MonotonicTime(0), "a/"));
+        assert!(!warnings.admit(MonotonicTime(1), "a/"));
+        let named = (0..100).filter(|number| warnings.admit(MonotonicTime(1), &format!("{number}/")));
         assert_eq!(named.count(), SUBJECTS_MAX - 1);
-        assert!(warnings.admit(Time(0) + INTERVAL, "a/"));
+        assert!(warnings.admit(MonotonicTime(0) + INTERVAL, "a/"));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_core::Outline;
 use raftlog_proto::v1::ExecutionBacklog;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::Backlog;
 
@@ -27,7 +27,7 @@ impl Timings {
     }
 
     /// Takes the outline after a batch of inputs.
-    pub(crate) fn observe(&self, outline: &Outline, commits: CommitTimes, now: Time) {
+    pub(crate) fn observe(&self, outline: &Outline, commits: CommitTimes, now: MonotonicTime) {
         let executed = outline
             .standing
             .replicator_connected
@@ -37,7 +37,7 @@ impl Timings {
         backlog.observe(outline.commit_index, executed, now);
     }
 
-    pub(crate) fn report(&self, now: Time) -> (CommitTimes, Option<ExecutionBacklog>) {
+    pub(crate) fn report(&self, now: MonotonicTime) -> (CommitTimes, Option<ExecutionBacklog>) {
         let (times, backlog) = &*self.measured();
         (*times, backlog.report(now))
     }

@@ -1,6 +1,6 @@
 //! Failed steps, and when each may be retried. A step that fails does not delay the others.
 
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -147,7 +147,7 @@ fn pause(step: &str, attempts: u32) -> Duration {
         Step::GROW => PAUSE_MAX_GROWTH,
         _ => PAUSE_MAX,
     };
-    Backoff::new(PAUSE_FIRST, max).after(attempts.into())
+    ExponentialBackoff::new(PAUSE_FIRST, max).after(attempts.into())
 }
 
 #[cfg(test)]

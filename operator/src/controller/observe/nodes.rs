@@ -10,7 +10,7 @@ use raftlog_proto::v1::{
     ExecutorFailure, ExecutorStatus, FeatureLevelWait, NodeStatus, ReplicatorStatus, SnapshotFailure,
     WatchStatusRequest,
 };
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -122,7 +122,7 @@ fn replace(reports: &Reports, node: u32, report: NodeReport) -> bool {
 }
 
 async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: Arc<Notify>) {
-    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LONGEST);
+    let mut backoff = ExponentialBackoff::new(RETRY_FIRST, RETRY_LONGEST);
     let mut failing_since = Instant::now();
     loop {
         if read_stream(node, &ip, &dialer, &reports, &wake).await {

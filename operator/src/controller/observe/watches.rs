@@ -14,7 +14,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 use tokio::time::Instant;
 use tower::BoxError;
 
@@ -268,7 +268,8 @@ impl Watch {
                 .get_or_create(&label(&self.watched))
                 .inc();
         }
-        let pause = Backoff::new(PAUSE_FIRST, PAUSE_LONGEST).after(u64::from(failure.attempts) + 1);
+        let pause =
+            ExponentialBackoff::new(PAUSE_FIRST, PAUSE_LONGEST).after(u64::from(failure.attempts) + 1);
         health.failure = Some(failure);
         pause
     }

@@ -26,7 +26,7 @@ impl Backoff {
     /// The delay after attempt number `attempt`, starting at 1: between half and all of the exponential value, depending on
     /// `random` in 0..1.
     pub fn delay(&self, attempt: u32, random: f64) -> Duration {
-        let full = raftlog_time::Backoff::new(self.base, self.cap).after(attempt.into());
+        let full = raftlog_time::ExponentialBackoff::new(self.base, self.cap).after(attempt.into());
         raftlog_time::jitter(full, random)
     }
 }

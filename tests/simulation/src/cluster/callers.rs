@@ -10,7 +10,7 @@ use raftlog_client::pure::{Queue, Sequences, Ticket};
 use raftlog_core::{Committed, Refusal};
 use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Cluster;
 use crate::client::Request;
@@ -33,7 +33,7 @@ pub(super) struct Callers {
 #[derive(Debug, Clone, Copy)]
 struct Call {
     ticket: Ticket,
-    deadline: Time,
+    deadline: MonotonicTime,
     /// The sequence, once a message has taken the operation.
     sequence: Option<u64>,
 }
@@ -48,7 +48,7 @@ impl Callers {
         }
     }
 
-    fn enqueue(&mut self, data: Bytes, deadline: Time) {
+    fn enqueue(&mut self, data: Bytes, deadline: MonotonicTime) {
         let has_given_up = |data: &Bytes| !self.calls.contains_key(data);
         let ticket = self.queue.push(data.clone(), data.clone(), has_given_up);
         self.calls.insert(
@@ -111,7 +111,7 @@ impl Cluster {
             self.callers.calls.insert(
                 data.clone(),
                 Call {
-                    deadline: Time::NEVER,
+                    deadline: MonotonicTime::NEVER,
                     ..call
                 },
             );
@@ -120,7 +120,7 @@ impl Cluster {
         }
     }
 
-    fn repeat(&mut self, data: Bytes, sequence: u64, deadline: Time) {
+    fn repeat(&mut self, data: Bytes, sequence: u64, deadline: MonotonicTime) {
         if self.options.planted.has(Bug::RepeatedUnderNewSequence) {
             self.callers.end(&data);
             self.callers.enqueue(data, deadline);

@@ -12,7 +12,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
 use raftlog_replicator::core::{Event, FetchId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -34,7 +34,7 @@ const FETCH_WAIT: Duration = Duration::from_secs(3);
 struct Fetch {
     reader: Target,
     read: Read,
-    until: Time,
+    until: MonotonicTime,
 }
 
 #[derive(Debug)]

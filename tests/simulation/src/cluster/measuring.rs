@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftlog_application::Replica;
 use raftlog_core::RequestId;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Cluster;
 use crate::client::Request;
@@ -60,7 +60,7 @@ impl Cluster {
             .map_err(|refusal| format!("node {} did not commit: {refusal:?}", commits.leader))
     }
 
-    fn submit_measured(&mut self, leader: NodeNumber, at: Time, bytes: usize) -> RequestId {
+    fn submit_measured(&mut self, leader: NodeNumber, at: MonotonicTime, bytes: usize) -> RequestId {
         self.last_request += 1;
         let id = self.last_request;
         // Operations are unique, so that duplicates are detected.

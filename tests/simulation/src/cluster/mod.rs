@@ -40,7 +40,7 @@ use raftlog_raft::RoleName;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -82,7 +82,7 @@ const AGENDA_MAX: u64 = 200_000;
 #[derive(Debug)]
 pub struct Cluster {
     options: Options,
-    now: Time,
+    now: MonotonicTime,
     random: ChaCha8Rng,
     agenda: Agenda,
     network: Network,
@@ -128,7 +128,7 @@ pub struct Cluster {
     /// The highest index that any client knows to be committed.
     known: OperationIndex,
     /// The last tick of each pod: its term, and the clock time of the pod.
-    last_ticks: BTreeMap<NodeNumber, (Term, Time)>,
+    last_ticks: BTreeMap<NodeNumber, (Term, MonotonicTime)>,
     /// The last submission that each pod has appended as leader.
     last_timed: BTreeMap<NodeNumber, Timed>,
     invariants: Invariants,
@@ -143,7 +143,7 @@ pub struct Cluster {
     simultaneous_events: u64,
     /// Pods that must make progress after the phase with faults; empty before.
     core: BTreeSet<NodeNumber>,
-    started: Time,
+    started: MonotonicTime,
 }
 
 /// The result of a run.
@@ -180,7 +180,7 @@ impl Outcome {
 impl Cluster {
     /// Creates a cluster whose pods start at about the same time with empty disks.
     pub fn new(options: Options) -> Self {
-        let started = Time(1_000_000);
+        let started = MonotonicTime(1_000_000);
         let retains_all = options.history == History::All && options.course != Some(Course::BeginLater);
         let mut cluster = Self {
             now: started,
@@ -229,7 +229,7 @@ impl Cluster {
             options,
         };
         for number in cluster.numbers() {
-            let shown = Time(cluster.random.random_range(1..10_000_000_000));
+            let shown = MonotonicTime(cluster.random.random_range(1..10_000_000_000));
             let clock = Clock::new(cluster.now, shown, cluster.any_rate());
             let mut pod = Pod::new(clock, cluster.options.volume_bytes);
             if cluster.options.planted.has(Bug::FsyncSkipped) {
@@ -308,7 +308,7 @@ impl Cluster {
         }
     }
 
-    fn step(&mut self, at: Time, entry: Entry) {
+    fn step(&mut self, at: MonotonicTime, entry: Entry) {
         self.simultaneous_events = if at == self.now {
             self.simultaneous_events + 1
         } else {
@@ -522,7 +522,7 @@ impl Cluster {
     }
 
     /// The clock time of a pod.
-    fn shown(&self, number: NodeNumber) -> Time {
+    fn shown(&self, number: NodeNumber) -> MonotonicTime {
         self.pods[&number].clock.shown(self.now)
     }
 
@@ -531,7 +531,7 @@ impl Cluster {
         Duration::from_micros(self.random.random_range(0..=micros))
     }
 
-    fn soon(&mut self, max: Duration) -> Time {
+    fn soon(&mut self, max: Duration) -> MonotonicTime {
         self.now + self.span(max)
     }
 

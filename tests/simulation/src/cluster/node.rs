@@ -15,7 +15,7 @@ use raftlog_replicate_log::{
     ConsumersControl, ReplicatorStartAction, StateSnapshot, ToReplicator, unpack_feed,
 };
 use raftlog_storage::Op;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::lookups::LOOKUP_WAIT;
 use super::processes::{Process, address};
@@ -47,7 +47,7 @@ impl Cluster {
             // An earlier tick has replaced it. It would otherwise schedule ticks of its own for the rest of the run.
             Happening::Tick if true_time < process.tick_at => return,
             Happening::Tick => {
-                process.tick_at = Time::NEVER;
+                process.tick_at = MonotonicTime::NEVER;
                 if node.deadline() <= now {
                     node.handle(now, Input::Tick);
                 }

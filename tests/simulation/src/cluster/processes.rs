@@ -9,7 +9,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::{ConsumersControl, NodeHandshake, PROTOCOL_VERSION};
 use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, ReplicatorStreamId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -76,7 +76,7 @@ impl Cluster {
                 pod.member = Some(member);
                 pod.node = Some(NodeProcess {
                     node,
-                    tick_at: Time::NEVER,
+                    tick_at: MonotonicTime::NEVER,
                     was_suspect: suspect,
                     reads: ReadCounts::default(),
                     answers_forgotten: 0,
@@ -330,7 +330,7 @@ impl Cluster {
     pub(super) fn power_fails(&mut self, number: NodeNumber) {
         self.kill_node(number, true);
         self.kill_replicator(number, true);
-        let shown = Time(self.random.random_range(1..10_000_000_000));
+        let shown = MonotonicTime(self.random.random_range(1..10_000_000_000));
         let rate = self.any_rate();
         let now = self.now;
         let pod = self.pod(number);

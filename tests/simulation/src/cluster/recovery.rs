@@ -16,7 +16,7 @@ use raftlog_replicate_log::{
 use raftlog_replicator::core::{Config, Effect, Event, Replicator, ReplicatorStreamId, Snapshot};
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -45,7 +45,7 @@ struct Pair {
     replicator: Replicator,
     replicator_disk: MemoryDisk,
     stream: ReplicatorStreamId,
-    now: Time,
+    now: MonotonicTime,
     random: ChaCha8Rng,
 }
 

@@ -10,7 +10,7 @@ use raftlog_application::entry::{Operations, SessionStamp};
 use raftlog_application::keys::{Digest, KeyStamp};
 use raftlog_core::{Committed, Condition, Proposal, Refusal, RequestId};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt;
 
 use super::Cluster;
@@ -41,7 +41,7 @@ pub(super) struct Writer {
     protection: Protection,
     last_sequence: u64,
     /// By the sequence that a new submission in a session gets: each submission, and when to send it again.
-    pending: BTreeMap<u64, (SubmissionNumber, Time)>,
+    pending: BTreeMap<u64, (SubmissionNumber, MonotonicTime)>,
     /// Its last acknowledged submissions, if it may repeat them.
     remembered: VecDeque<SubmissionNumber>,
 }

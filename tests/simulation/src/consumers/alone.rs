@@ -14,7 +14,7 @@ use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -26,7 +26,7 @@ use super::{Server, World, decode, filters};
 use crate::coverage::Coverage;
 use crate::verdict::{Verdict, Violation, demand};
 
-const FAULTS_END: Time = Time(30_000_000);
+const FAULTS_END: MonotonicTime = MonotonicTime(30_000_000);
 /// The last faults and commands take effect within this time.
 const SETTLING: Duration = Duration::from_secs(2);
 /// When it is calm, everything has to be delivered within this time.
@@ -79,7 +79,11 @@ fn run_scenario(
         let mut run = Run::new(seed, scenario, planted);
         run.world.prints_story = prints_story;
         run.run().map_err(|Violation { invariant, what }| {
-            let what = format!("{what}, at {:?} with {:?}", run.now - Time(0), run.limits);
+            let what = format!(
+                "{what}, at {:?} with {:?}",
+                run.now - MonotonicTime(0),
+                run.limits
+            );
             Violation { invariant, what }
         })?;
         Ok(run.world.coverage)
@@ -118,11 +122,11 @@ struct Run {
     has_level_5: bool,
     /// The process was asked to stop.
     is_stopping: bool,
-    now: Time,
+    now: MonotonicTime,
     /// The leader's clock is ahead by this much.
     skew: Duration,
     /// By time and number.
-    agenda: BTreeMap<(Time, u64), Happening>,
+    agenda: BTreeMap<(MonotonicTime, u64), Happening>,
     planned: u64,
     /// The oldest operation that is kept.
     first: OperationIndex,
@@ -156,7 +160,7 @@ impl Run {
             has_level_5: !world.clients.goes_wrong(3),
             is_stopping: false,
             world,
-            now: Time(0),
+            now: MonotonicTime(0),
             skew: Duration::ZERO,
             agenda: BTreeMap::new(),
             planned: 0,
@@ -309,9 +313,13 @@ impl Run {
             .retain(|_, happening| !matches!(happening, Happening::Turn));
     }
 
-    fn run_until(&mut self, end: Time) -> Verdict {
+    fn run_until(&mut self, end: MonotonicTime) -> Verdict {
         while self.now < end {
-            let of_service = self.world.service.as_ref().map_or(Time::NEVER, Service::deadline);
+            let of_service = self
+                .world
+                .service
+                .as_ref()
+                .map_or(MonotonicTime::NEVER, Service::deadline);
             let deadline = self.server.core().deadline().min(of_service).min(end);
             if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= deadline) {
                 let ((time, _), happening) = next.remove_entry();
@@ -402,7 +410,7 @@ impl Run {
 
     /// It may be before the reports of an earlier leader, but never before an operation.
     fn log_time(&self) -> UnixMicros {
-        let clock = LOG_BEGINS + self.skew + (self.now - Time(0));
+        let clock = LOG_BEGINS + self.skew + (self.now - MonotonicTime(0));
         clock.max(self.world.log.last_time())
     }
 

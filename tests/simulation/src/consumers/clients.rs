@@ -7,7 +7,7 @@ use raftlog_consumers::{Refusal, Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -61,7 +61,7 @@ struct Held {
     indexes: Vec<u64>,
     /// The error for each operation with a secret that the worker has not done.
     errors: BTreeMap<u64, String>,
-    answer_at: Time,
+    answer_at: MonotonicTime,
 }
 
 /// The workers and the owner of one consumer.
@@ -72,7 +72,7 @@ struct Team {
     staff: Staff,
     held: Vec<Held>,
     /// The workers say nothing before this time.
-    away_until: Time,
+    away_until: MonotonicTime,
     /// The owner leaves parked queues alone until it is calm, so that retention passes them.
     is_neglected: bool,
     /// The repair that the owner makes after the last answer.
@@ -98,7 +98,7 @@ pub(crate) struct Clients {
     /// One in this many leases fails, and one in this many turns has a command that starts again or changes settings.
     fails_of: u32,
     changes_of: u32,
-    now: Time,
+    now: MonotonicTime,
     last_lease: u64,
 }
 
@@ -113,7 +113,7 @@ impl Clients {
             },
             staff: Staff::Team,
             held: Vec::new(),
-            away_until: Time(0),
+            away_until: MonotonicTime(0),
             is_neglected: random.random_bool(0.4),
             repair: Some(Repair::Declare),
         });
@@ -125,7 +125,7 @@ impl Clients {
             scenario: Scenario::Plain,
             filters,
             teams: teams.into(),
-            now: Time(0),
+            now: MonotonicTime(0),
             last_lease: 0,
         }
     }
@@ -156,7 +156,12 @@ impl Clients {
     }
 
     /// The next calls for one of the consumers.
-    pub(crate) fn turn(&mut self, now: Time, commit: OperationIndex, coverage: &mut Coverage) -> Vec<Errand> {
+    pub(crate) fn turn(
+        &mut self,
+        now: MonotonicTime,
+        commit: OperationIndex,
+        coverage: &mut Coverage,
+    ) -> Vec<Errand> {
         self.now = now;
         let at = self.random.random_range(0..self.teams.len());
         let name = self.teams[at].name;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_consumers::stored::Row;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Moment;
 use super::lease::{Counted, Lease};
@@ -26,7 +26,7 @@ pub(super) enum Failure {
 /// The delay of a nack.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wait {
-    pub(super) until: Time,
+    pub(super) until: MonotonicTime,
     /// The same as a time of the log, if the wait has to be stored.
     stored_until: Option<UnixMicros>,
 }
@@ -46,7 +46,7 @@ pub(super) struct Failures {
     /// The number of leases of named workers that have expired in a row.
     expiries: u32,
     /// The queue has been no suspect before this time, or under another leader.
-    pub(super) suspect_since: Time,
+    pub(super) suspect_since: MonotonicTime,
     /// The number of failures that count towards `max_attempts`.
     faults: u32,
     /// The faults before a retry. It passes over a queue that is ready and has only the late nack of an attempt that it has forgiven.
@@ -87,7 +87,13 @@ impl Failures {
 
     /// Counts the failure of a lease that has operations left. It is the fault of an operation only if that was alone in the lease. An
     /// expiry is its fault only if the worker has no name, or if the queue is a suspect.
-    pub(super) fn count(&mut self, now: Time, failure: Failure, lease: &mut Lease, max_attempts: u32) {
+    pub(super) fn count(
+        &mut self,
+        now: MonotonicTime,
+        failure: Failure,
+        lease: &mut Lease,
+        max_attempts: u32,
+    ) {
         let is_new = lease.counted == Counted::Nothing;
         let is_fault = failure != Failure::Expired || (is_new && (self.is_suspect() || !lease.is_named()));
         if is_fault && lease.is_single && lease.counted != Counted::Fault {

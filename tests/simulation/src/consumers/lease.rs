@@ -2,7 +2,7 @@
 
 use raftlog_consumers::stored;
 use raftlog_proto::v1;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::clients::LEASE_TIMEOUT;
 
@@ -37,11 +37,11 @@ pub(super) struct Lease {
     /// Those that are not done.
     pub(super) operations: Vec<u64>,
     pub(super) standing: Standing,
-    pub(super) until: Time,
+    pub(super) until: MonotonicTime,
     /// When it began, or an operation of it was last done.
-    pub(super) progress_at: Time,
+    pub(super) progress_at: MonotonicTime,
     /// If it is the last attempt of a suspect, its worker gets no other lease before this time.
-    pub(super) alone_until: Time,
+    pub(super) alone_until: MonotonicTime,
     /// It began with one operation.
     pub(super) is_single: bool,
     /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end.
@@ -52,7 +52,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub(super) fn issued(now: Time, number: u64, pull: &v1::PullRequest, lease: &v1::Lease) -> Self {
+    pub(super) fn issued(now: MonotonicTime, number: u64, pull: &v1::PullRequest, lease: &v1::Lease) -> Self {
         let operations = lease.operations.iter().map(|operation| operation.index);
         Self {
             token: lease.token.clone(),
@@ -62,7 +62,7 @@ impl Lease {
         }
     }
 
-    pub(super) fn inherited(now: Time, number: u64, stored: &stored::Lease) -> Self {
+    pub(super) fn inherited(now: MonotonicTime, number: u64, stored: &stored::Lease) -> Self {
         let operations = stored.operations.iter().map(|index| index.0);
         Self {
             token: stored.token.clone(),
@@ -72,7 +72,7 @@ impl Lease {
         }
     }
 
-    fn new(now: Time, number: u64, operations: Vec<u64>) -> Self {
+    fn new(now: MonotonicTime, number: u64, operations: Vec<u64>) -> Self {
         Self {
             number,
             token: String::new(),
@@ -83,7 +83,7 @@ impl Lease {
             standing: Standing::Running,
             until: now + LEASE_TIMEOUT,
             progress_at: now,
-            alone_until: Time(0),
+            alone_until: MonotonicTime(0),
             may_be_outdated: false,
             may_be_erased: false,
             counted: Counted::Nothing,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, LeaseAction};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::clients::LEASE_TIMEOUT;
 use super::failures::{Failure, Failures, Wait};
@@ -33,7 +33,7 @@ impl Policy {
         }
     }
 
-    fn has_timed_out(self, now: Time, lease: &Lease) -> bool {
+    fn has_timed_out(self, now: MonotonicTime, lease: &Lease) -> bool {
         let timeout = Duration::from_millis(self.attempt_timeout_milliseconds);
         !timeout.is_zero() && now >= lease.progress_at + timeout
     }
@@ -117,7 +117,7 @@ impl Leases {
     /// Takes the leases of one answer, which all belong to this worker, with their queues.
     pub(super) fn issue(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         worker: &str,
         leases: Vec<(String, Lease)>,
         coverage: &mut Coverage,
@@ -154,7 +154,7 @@ impl Leases {
         )
     }
 
-    fn check_issue(&self, now: Time, queue: &str, lease: &Lease) -> Verdict {
+    fn check_issue(&self, now: MonotonicTime, queue: &str, lease: &Lease) -> Verdict {
         let worker = &lease.worker;
         let earlier = self.by_queue.get(queue);
         demand(
@@ -184,7 +184,7 @@ impl Leases {
     }
 
     /// Ends the leases whose time has passed.
-    pub(super) fn expire(&mut self, now: Time) {
+    pub(super) fn expire(&mut self, now: MonotonicTime) {
         for (queue, lease) in &mut self.by_queue {
             if !lease.runs() || now < lease.until {
                 continue;
@@ -318,7 +318,7 @@ impl Leases {
     }
 
     /// Takes an extension that `attempt_timeout` has refused.
-    fn time_out(&mut self, now: Time, queue: String, mut lease: Lease) {
+    fn time_out(&mut self, now: MonotonicTime, queue: String, mut lease: Lease) {
         if lease.has_valid_token() {
             self.bar(&queue, &lease);
         }

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use raftlog_application::table::{Changes, Table};
 use raftlog_consumers::stored::{self, Stored};
 use raftlog_consumers::{Refusal, Response};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use alone::{run_consumers, run_steered_consumers};
@@ -52,7 +52,7 @@ use crate::verdict::{Verdict, Violation, demand};
 /// What the clock of a replicator shows, and from feature level 5 on the time of the log.
 #[derive(Debug, Clone, Copy)]
 struct Moment {
-    now: Time,
+    now: MonotonicTime,
     log_time: Option<UnixMicros>,
     /// The time of the log as the node has last reported it.
     reported: Option<UnixMicros>,
@@ -145,7 +145,12 @@ impl World {
     }
 
     /// Brings an answer to its client. Returns the numbers of its leases.
-    fn deliver(&mut self, now: Time, errand: &Errand, answer: &Result<Response, Refusal>) -> Vec<u64> {
+    fn deliver(
+        &mut self,
+        now: MonotonicTime,
+        errand: &Errand,
+        answer: &Result<Response, Refusal>,
+    ) -> Vec<u64> {
         self.clients.answered(errand.name, answer);
         let mut numbers = Vec::new();
         if let Ok(Response::Pull(response)) = answer {
@@ -173,9 +178,9 @@ impl World {
         })
     }
 
-    fn tell(&self, now: Time, what: impl FnOnce() -> String) {
+    fn tell(&self, now: MonotonicTime, what: impl FnOnce() -> String) {
         if self.prints_story {
-            println!("{:>12.6} {}", (now - Time(0)).as_secs_f64(), what());
+            println!("{:>12.6} {}", (now - MonotonicTime(0)).as_secs_f64(), what());
         }
     }
 }

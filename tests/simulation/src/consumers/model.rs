@@ -3,7 +3,7 @@
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::lease::{Lease, Standing};
 use super::leases::{Leases, Policy};
@@ -25,7 +25,12 @@ pub(super) struct Model {
 
 impl Model {
     /// A consumer that gets the operations after `position`.
-    pub(super) fn new(now: Time, settings: &ConsumerSettings, position: u64, log: &Subjects) -> Self {
+    pub(super) fn new(
+        now: MonotonicTime,
+        settings: &ConsumerSettings,
+        position: u64,
+        log: &Subjects,
+    ) -> Self {
         Self {
             progress: Progress::new(settings, position, log),
             leases: Leases::new(Policy::default().with(settings)),
@@ -121,7 +126,7 @@ impl Model {
     }
 
     /// Takes the delay that the core has shortened by itself.
-    pub(super) fn shorten(&mut self, now: Time, stored: &Stored) -> Verdict {
+    pub(super) fn shorten(&mut self, now: MonotonicTime, stored: &Stored) -> Verdict {
         let before = self.schedule.delay;
         self.schedule.delay = Schedule::of(stored).delay;
         self.workers.check_shortening(now, [before, self.schedule.delay])
@@ -147,7 +152,7 @@ impl Model {
     /// Takes the filter that the core has narrowed by itself, if it has. `pulling` are the workers whose pulls wait.
     pub(super) fn remove_entries(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         stored: &Stored,
         pulling: &[&str],
         world: &mut World,
@@ -244,7 +249,7 @@ impl Model {
     }
 
     /// Notes the workers that hold a lease, and those whose pulls wait. A lease that has ended before does not count.
-    pub(super) fn note_busy_workers(&mut self, now: Time, pulling: &[&str]) {
+    pub(super) fn note_busy_workers(&mut self, now: MonotonicTime, pulling: &[&str]) {
         for worker in pulling {
             self.workers.note_busy(now, worker);
         }

@@ -15,7 +15,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand::RngExt as _;
 
 use super::clients::Errand;
@@ -87,7 +87,7 @@ pub(crate) struct Server {
     loaded: Table,
     epoch: Epoch,
     /// The node's latest report of the time of the log, and when it came. `None` below feature level 5.
-    log_time: Option<(UnixMicros, Time)>,
+    log_time: Option<(UnixMicros, MonotonicTime)>,
     calls: BTreeMap<CallId, Asked>,
     last_call: u64,
     /// Reads that have not begun.
@@ -118,7 +118,7 @@ impl Server {
         !self.calls.is_empty()
     }
 
-    fn moment(&self, now: Time) -> Moment {
+    fn moment(&self, now: MonotonicTime) -> Moment {
         let log_time = self.log_time.map(|(reported, at)| reported + (now - at));
         let reported = self.log_time.map(|(reported, _)| reported);
         Moment {
@@ -135,7 +135,7 @@ impl Server {
     }
 
     /// Begins a clean stop of the process.
-    pub(super) fn stop(&mut self, now: Time, world: &World) {
+    pub(super) fn stop(&mut self, now: MonotonicTime, world: &World) {
         world.tell(now, || "the process is asked to stop".into());
         if !self.epoch.is_full && !self.epoch.models.is_empty() {
             self.begin_handover();
@@ -156,7 +156,12 @@ impl Server {
         )
     }
 
-    pub(crate) fn control(&mut self, now: Time, control: ConsumersControl, world: &mut World) -> Verdict {
+    pub(crate) fn control(
+        &mut self,
+        now: MonotonicTime,
+        control: ConsumersControl,
+        world: &mut World,
+    ) -> Verdict {
         world.tell(now, || format!("{control:?}"));
         match &control {
             ConsumersControl::Load(part) => _ = self.loaded.apply(part),
@@ -206,7 +211,7 @@ impl Server {
     /// Passes a call to the core, which has to be polled before anything else happens. `first` is the oldest operation that is kept.
     pub(crate) fn call(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         errand: Errand,
         [first, commit]: [OperationIndex; 2],
         world: &mut World,
@@ -288,7 +293,7 @@ impl Server {
     /// Applies a call of the owner or a declaration to the model, and checks the consumer before and after it.
     fn command(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         errand: &Errand,
         position: u64,
         states: [Option<&Stored>; 2],
@@ -368,7 +373,7 @@ impl Server {
     /// Checks that the next leader will not have to search operations that this one has passed, and that members may drop.
     fn check_position(
         &self,
-        now: Time,
+        now: MonotonicTime,
         name: &str,
         position: OperationIndex,
         sent: Option<&EpochCheckpoint>,
@@ -396,7 +401,7 @@ impl Server {
             .collect()
     }
 
-    pub(crate) fn found(&mut self, now: Time, read: &Read, found: Found, world: &mut World) {
+    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, world: &mut World) {
         world.tell(now, || match &found {
             Found::Operations { operations, through } => {
                 let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
@@ -435,7 +440,7 @@ impl Server {
     /// Carries out the effects, and checks each consumer. Returns the checkpoint for the node, if there is one.
     pub(crate) fn poll(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         commit: OperationIndex,
         world: &mut World,
     ) -> Result<Option<EpochCheckpoint>, Violation> {
@@ -489,7 +494,7 @@ impl Server {
     /// Returns the checkpoint among the effects, if there is one.
     fn carry_out(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         effects: Vec<Effect>,
         world: &mut World,
     ) -> Result<Option<EpochCheckpoint>, Violation> {
@@ -520,7 +525,7 @@ impl Server {
     }
 
     /// Takes the news that a filter has lost entries, by a declaration or because their time is up.
-    fn narrowed(&mut self, now: Time, name: &str, world: &mut World) -> Verdict {
+    fn narrowed(&mut self, now: MonotonicTime, name: &str, world: &mut World) -> Verdict {
         self.forget_counts(name);
         match (self.epoch.models.get_mut(name), self.core.uncommitted(name)) {
             (Some(model), Some(stored)) => {
@@ -533,7 +538,7 @@ impl Server {
     /// Takes the delay that a poll has shortened, if it has.
     fn follow_delay(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         name: &str,
         current: Option<&Stored>,
         world: &mut World,
@@ -549,7 +554,7 @@ impl Server {
     }
 
     /// Notes the truth about subjects, for the answers that may show this moment.
-    fn note_sights(&mut self, now: Time, name: &str, current: &Stored, world: &World) {
+    fn note_sights(&mut self, now: MonotonicTime, name: &str, current: &Stored, world: &World) {
         let moment = self.moment(now);
         for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
             if let (Some(subject), Some(model)) =
@@ -670,7 +675,7 @@ impl Server {
 
     fn answer(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: CallId,
         answer: &Result<Response, Refusal>,
         world: &mut World,

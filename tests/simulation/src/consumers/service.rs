@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftlog_consumers::{Refusal, Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder, LeaseAction};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::clients::{Clients, Errand, settings_of};
 use super::steering::{DELAYS_MILLISECONDS, Scenario};
@@ -99,9 +99,9 @@ struct Task {
     token: String,
     indexes: Vec<u64>,
     /// When its handler returns, or kills the pod.
-    ends_at: Time,
+    ends_at: MonotonicTime,
     /// When the pod next extends or answers it.
-    due_at: Time,
+    due_at: MonotonicTime,
     kills: bool,
 }
 
@@ -123,7 +123,7 @@ struct Pod {
     /// The number of the last pull whose answer it has taken.
     last_answered: u64,
     /// When it gives up its latest declaration or pull, if that has no answer yet, and makes the next.
-    call_at: Time,
+    call_at: MonotonicTime,
     tasks: Vec<Task>,
 }
 
@@ -138,7 +138,7 @@ impl Pod {
 
     fn drain(&mut self) {
         self.stage = Stage::Draining;
-        self.call_at = Time::NEVER;
+        self.call_at = MonotonicTime::NEVER;
     }
 }
 
@@ -153,7 +153,7 @@ pub(super) struct Service {
     pods: Vec<Pod>,
     last_pod: u64,
     /// The pulls that are held up on their way, each with the time of its arrival.
-    late_pulls: Vec<(Time, Errand)>,
+    late_pulls: Vec<(MonotonicTime, Errand)>,
     /// During faults, an operation kills its pod if its index is a multiple of this, and none does if it is 0.
     kills_of: u64,
     /// During faults, one in this many handlers hangs.
@@ -176,12 +176,12 @@ impl Service {
             kills_of: clients.one_of(&[0, 30, 150]),
             hangs_of: clients.one_of(&[5, 40]),
         };
-        service.roll_out(Time(0), Version::any(clients), clients);
+        service.roll_out(MonotonicTime(0), Version::any(clients), clients);
         service
     }
 
     /// Replaces all pods at once.
-    pub(super) fn roll_out(&mut self, now: Time, version: Version, clients: &mut Clients) {
+    pub(super) fn roll_out(&mut self, now: MonotonicTime, version: Version, clients: &mut Clients) {
         self.pods.iter_mut().for_each(Pod::drain);
         self.target = version;
         for _ in 0..self.replicas {
@@ -190,7 +190,7 @@ impl Service {
     }
 
     /// Replaces the oldest pod. Sometimes that begins the deployment of another version.
-    pub(super) fn roll_one(&mut self, now: Time, clients: &mut Clients) {
+    pub(super) fn roll_one(&mut self, now: MonotonicTime, clients: &mut Clients) {
         if clients.is_calm || clients.goes_wrong(3) {
             self.target = Version::any(clients);
         }
@@ -200,7 +200,7 @@ impl Service {
         self.start(now, self.target, clients);
     }
 
-    fn start(&mut self, now: Time, version: Version, clients: &mut Clients) {
+    fn start(&mut self, now: MonotonicTime, version: Version, clients: &mut Clients) {
         self.last_pod += 1;
         self.pods.push(Pod {
             id: self.last_pod,
@@ -214,7 +214,7 @@ impl Service {
     }
 
     /// When a pod next does something.
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> MonotonicTime {
         let tasks = self
             .pods
             .iter()
@@ -222,13 +222,16 @@ impl Service {
             .map(|task| task.due_at);
         let calls = self.pods.iter().map(|pod| pod.call_at);
         let late = self.late_pulls.iter().map(|(at, _)| *at);
-        tasks.chain(calls).chain(late).fold(Time::NEVER, Ord::min)
+        tasks
+            .chain(calls)
+            .chain(late)
+            .fold(MonotonicTime::NEVER, Ord::min)
     }
 
     /// Returns the calls that arrive now. When it is calm, pulls ask for this wait.
     pub(super) fn act(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         wait_milliseconds: u64,
         clients: &mut Clients,
         coverage: &mut Coverage,
@@ -269,7 +272,7 @@ impl Service {
         }
     }
 
-    fn declare(&self, now: Time, pod: &mut Pod, clients: &mut Clients) -> Errand {
+    fn declare(&self, now: MonotonicTime, pod: &mut Pod, clients: &mut Clients) -> Errand {
         pod.last_call += 1;
         pod.call_at = now + ANSWER_WAIT;
         let sets_timeout = clients.goes_wrong(2);
@@ -294,7 +297,7 @@ impl Service {
     /// Makes the next pull. Returns it unless it is held up.
     fn pull(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         wait_milliseconds: u64,
         pod: &mut Pod,
         clients: &mut Clients,
@@ -336,7 +339,7 @@ impl Service {
     }
 
     /// Answers the leases whose handlers have returned, and extends the others that are due.
-    fn acknowledge(&self, now: Time, pod: &mut Pod, clients: &mut Clients) -> Option<Errand> {
+    fn acknowledge(&self, now: MonotonicTime, pod: &mut Pod, clients: &mut Clients) -> Option<Errand> {
         let mut acks = Vec::new();
         let mut leases = Vec::new();
         for task in pod.tasks.iter_mut().filter(|task| task.due_at <= now) {
@@ -377,7 +380,7 @@ impl Service {
     /// Takes the answer to a call, if one of the pods has made it. `numbers` has the number of each lease in the answer.
     pub(super) fn answered(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         errand: &Errand,
         answer: &Result<Response, Refusal>,
         numbers: &[u64],
@@ -437,7 +440,7 @@ impl Service {
 }
 
 /// When a pod next extends a lease. Sometimes that is too late.
-fn next_extension(now: Time, clients: &mut Clients) -> Time {
+fn next_extension(now: MonotonicTime, clients: &mut Clients) -> MonotonicTime {
     let milliseconds_max = if clients.goes_wrong(8) { 4_000 } else { 400 };
     now + REPEAT_WAIT + clients.span(milliseconds_max)
 }

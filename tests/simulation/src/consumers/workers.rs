@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, ConsumerFilter};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::filters::{covers, samples, selects};
 use crate::verdict::{Verdict, demand};
@@ -20,7 +20,7 @@ struct Worker {
     /// The delay of its latest pull. Without one, it relies on that of the consumer.
     delay: Option<Duration>,
     /// When it last held a pull or a lease.
-    busy_at: Option<Time>,
+    busy_at: Option<MonotonicTime>,
     /// The highest number of its pulls since its declaration.
     last_pull: u64,
 }
@@ -35,7 +35,7 @@ struct Update {
 #[derive(Debug)]
 pub(super) struct Workers {
     /// This leader has served the consumer since this time.
-    since: Time,
+    since: MonotonicTime,
     by_name: BTreeMap<String, Worker>,
     latest_update: Option<Update>,
     /// The delay of the latest update that has had one.
@@ -50,7 +50,7 @@ fn update_of(stored: &Stored) -> Option<Update> {
 }
 
 impl Workers {
-    pub(super) fn new(now: Time) -> Self {
+    pub(super) fn new(now: MonotonicTime) -> Self {
         Self {
             since: now,
             by_name: BTreeMap::new(),
@@ -60,7 +60,7 @@ impl Workers {
     }
 
     /// What a new leader knows from a table that was checked.
-    pub(super) fn of(now: Time, stored: &Stored) -> Self {
+    pub(super) fn of(now: MonotonicTime, stored: &Stored) -> Self {
         Self {
             latest_update: update_of(stored),
             updated_delay: stored.shortening.as_ref().map(|shortening| shortening.delay),
@@ -97,7 +97,7 @@ impl Workers {
     }
 
     /// Notes that a worker holds a pull or a lease. Does nothing if it has not pulled under this leader.
-    pub(super) fn note_busy(&mut self, now: Time, name: &str) {
+    pub(super) fn note_busy(&mut self, now: MonotonicTime, name: &str) {
         if let Some(worker) = self.by_name.get_mut(name) {
             worker.busy_at = Some(now);
         }
@@ -106,7 +106,7 @@ impl Workers {
     /// Checks a change of the filter without a declaration. `is_busy` tells whether a worker holds a pull or a lease now.
     pub(super) fn check_removal(
         &self,
-        now: Time,
+        now: MonotonicTime,
         [before, after]: [&ConsumerFilter; 2],
         is_busy: impl Fn(&str) -> bool,
     ) -> Verdict {
@@ -141,7 +141,7 @@ impl Workers {
     }
 
     /// Checks a change of the delay without a declaration.
-    pub(super) fn check_shortening(&self, now: Time, [before, after]: [Duration; 2]) -> Verdict {
+    pub(super) fn check_shortening(&self, now: MonotonicTime, [before, after]: [Duration; 2]) -> Verdict {
         let describe = || format!("{before:?} becomes {after:?} with {self:?}");
         demand(
             after < before && self.updated_delay.is_some_and(|updated| updated <= after),

@@ -6,7 +6,7 @@ use raftlog_delivery::{
     AttemptOutcomes, DeliveryFailure, DeliveryFailureKind, DeliveryOutcome, DeliverySuccess,
 };
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Endpoint<'a> {
     pub(super) scenario: &'a Scenario,
-    pub(super) now: Time,
+    pub(super) now: MonotonicTime,
     pub(super) is_repaired: bool,
 }
 

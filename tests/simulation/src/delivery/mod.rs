@@ -16,7 +16,7 @@ use raftlog_executors::scheduler::{Command, CommandId, Effect, Event, Scheduler,
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -28,8 +28,8 @@ use store::Store;
 
 /// A run costs little compared to that of a cluster.
 const RUNS_PER_SEED: u64 = 4;
-const REPAIR: Time = Time(240_000_000);
-const END: Time = Time(300_000_000);
+const REPAIR: MonotonicTime = MonotonicTime(240_000_000);
+const END: MonotonicTime = MonotonicTime(300_000_000);
 
 /// Runs the scenarios of a seed, and prints the events of one that fails if `prints_story`.
 pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict {
@@ -39,7 +39,11 @@ pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict 
         let scenario = Scenario::draw(&mut random, planted);
         let mut run = Run::new(&scenario, random, prints_story);
         run.run().map_err(|Violation { invariant, what }| {
-            let what = format!("{what}, at {:?} with {:?}", run.now - Time(0), scenario.config);
+            let what = format!(
+                "{what}, at {:?} with {:?}",
+                run.now - MonotonicTime(0),
+                scenario.config
+            );
             Violation { invariant, what }
         })
     };
@@ -68,9 +72,9 @@ enum Happening {
 struct Run<'a> {
     scenario: &'a Scenario,
     random: ChaCha8Rng,
-    now: Time,
+    now: MonotonicTime,
     /// By time and number.
-    agenda: BTreeMap<(Time, u64), Happening>,
+    agenda: BTreeMap<(MonotonicTime, u64), Happening>,
     planned: u64,
     scheduler: Scheduler,
     tenure: u64,
@@ -92,7 +96,7 @@ impl<'a> Run<'a> {
         let mut run = Self {
             scenario,
             random,
-            now: Time(0),
+            now: MonotonicTime(0),
             agenda: BTreeMap::new(),
             planned: 0,
             scheduler: Scheduler::new(scenario.config, BATCH_LIMIT, takeover),
@@ -109,18 +113,18 @@ impl<'a> Run<'a> {
         let faults = (0..scenario.crashes).map(|_| Happening::Crash);
         let faults = faults.chain((0..scenario.commands).map(|_| Happening::AnyCommand));
         for index in commits {
-            let time = Time(FAULTS_END.0 * index / scenario.last().0 / 4 * 3);
+            let time = MonotonicTime(FAULTS_END.0 * index / scenario.last().0 / 4 * 3);
             run.plan(time, Happening::Commit(OperationIndex(index)));
         }
         for happening in faults.chain((0..15).map(|_| Happening::Sync)) {
-            let time = Time(run.random.random_range(0..FAULTS_END.0));
+            let time = MonotonicTime(run.random.random_range(0..FAULTS_END.0));
             run.plan(time, happening);
         }
         run.plan(REPAIR, Happening::Repair);
         run
     }
 
-    fn plan(&mut self, time: Time, happening: Happening) {
+    fn plan(&mut self, time: MonotonicTime, happening: Happening) {
         self.planned += 1;
         self.agenda.insert((time, self.planned), happening);
     }
@@ -156,7 +160,7 @@ impl<'a> Run<'a> {
 
     fn tell(&self, what: impl FnOnce() -> String) {
         if self.prints_story {
-            println!("{:>10.3?} {}", self.now - Time(0), what());
+            println!("{:>10.3?} {}", self.now - MonotonicTime(0), what());
         }
     }
 

@@ -6,7 +6,7 @@ use raftlog_delivery::{AttemptOutcomes, DeliveryFailureKind};
 use raftlog_executors::scheduler::{AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::scenario::{BATCH_LIMIT, Poison, Scenario};
 use super::store::{State, Store};
@@ -29,7 +29,7 @@ struct Tenure<'a> {
     running: BTreeMap<AttemptId, Vec<OperationIndex>>,
     /// The last operation of each subject that it has reported as executed.
     last_executed: BTreeMap<&'a str, OperationIndex>,
-    not_before: BTreeMap<OperationIndex, Time>,
+    not_before: BTreeMap<OperationIndex, MonotonicTime>,
     /// Operations beyond the window that it has seen.
     looked_at: BTreeSet<OperationIndex>,
     /// Operations without a subject that it has set aside.
@@ -117,7 +117,7 @@ impl<'a> Rules<'a> {
 
     pub(super) fn attempt(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: AttemptId,
         operations: &[LogOperation],
         state: &State,
@@ -205,7 +205,7 @@ impl<'a> Rules<'a> {
         )
     }
 
-    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &AttemptOutcomes) {
+    pub(super) fn answered(&mut self, now: MonotonicTime, id: AttemptId, answer: &AttemptOutcomes) {
         let indexes = self.tenure.running.remove(&id).expect("the attempt runs");
         self.tenure.evidence.answered(id, &indexes, answer);
         for (position, index) in indexes.iter().enumerate() {

@@ -8,13 +8,13 @@ use raftlog_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 const OPERATIONS: usize = 160;
 /// Until this time, everything can fail.
-pub(super) const FAULTS_END: Time = Time(60_000_000);
+pub(super) const FAULTS_END: MonotonicTime = MonotonicTime(60_000_000);
 pub(super) const BATCH_LIMIT: BatchLimit = BatchLimit {
     bytes: |operation| operation.data.len(),
     bytes_max: 1_000,
@@ -36,7 +36,7 @@ pub(super) struct Scenario {
     /// The share of attempts that fail for no reason.
     pub(super) noise: f64,
     /// Far enough apart that every operation is tried in between.
-    pub(super) outages: Vec<Range<Time>>,
+    pub(super) outages: Vec<Range<MonotonicTime>>,
     pub(super) crashes: usize,
     pub(super) commands: usize,
     /// From index 1 on.
@@ -68,7 +68,7 @@ impl Scenario {
             ..defaults
         };
         let has_poison = random.random_bool(0.7);
-        let outage = |begin: u64| Time(begin)..Time(begin + 10_000_000);
+        let outage = |begin: u64| MonotonicTime(begin)..MonotonicTime(begin + 10_000_000);
         let outages = [0..5_000_000, 35_000_000..45_000_000].map(|range| outage(random.random_range(range)));
         Self {
             config,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_time::Backoff;
+use raftlog_time::ExponentialBackoff;
 
 /// The delay after a process was killed, long enough to see how the others continue without it. Doubles each time.
 const KILLED_DELAY: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ impl RecentProcessExits {
             ProcessExitCause::Killed => {
                 self.killed += 1;
                 self.failed = 0;
-                Some(Backoff::new(KILLED_DELAY, KILLED_DELAY_MAX).after(self.killed.into()))
+                Some(ExponentialBackoff::new(KILLED_DELAY, KILLED_DELAY_MAX).after(self.killed.into()))
             }
             ProcessExitCause::Failed => {
                 self.failed += 1;

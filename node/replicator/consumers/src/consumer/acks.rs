@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 
 use super::Consumer;
@@ -38,7 +38,7 @@ impl Consumer {
     /// Applies all acknowledgements, or none if one is invalid. The response lists the tokens whose leases are lost.
     pub(crate) fn acknowledge(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         acks: Vec<Acknowledgement>,
         context: &mut Context,
     ) -> Result<AcknowledgeResponse, Refusal> {
@@ -69,7 +69,7 @@ impl Consumer {
     }
 
     /// Applies one acknowledgement. Returns false if its lease is lost: the token is unknown, or the queue has moved on without it.
-    fn apply_ack(&mut self, now: Time, ack: &Acknowledgement, context: &mut Context) -> bool {
+    fn apply_ack(&mut self, now: MonotonicTime, ack: &Acknowledgement, context: &mut Context) -> bool {
         let action = ack.action();
         let Some(number) = self.tokens.number_of(&ack.token) else {
             return false;
@@ -103,7 +103,7 @@ impl Consumer {
     /// Begins the timeout of a lease again. Returns false if its attempt has timed out instead.
     fn extend_lease(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         subject: &Arc<str>,
         ack: &Acknowledgement,
         context: &mut Context,
@@ -137,7 +137,7 @@ impl Consumer {
     /// Ends a lease by any action but an extension.
     fn end_lease(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         number: u64,
         subject: &Arc<str>,
         ack: &Acknowledgement,
@@ -196,7 +196,7 @@ impl Consumer {
     }
 
     /// Ends the leases and the backoffs whose time has passed.
-    pub(super) fn expire(&mut self, now: Time, context: &mut Context) {
+    pub(super) fn expire(&mut self, now: MonotonicTime, context: &mut Context) {
         for list in [List::LeasedFirst, List::LeasedRetry, List::Waiting] {
             while let Some(subject) = self.queues.due(list, now.0) {
                 self.expire_queue(now, &subject, context);
@@ -204,7 +204,7 @@ impl Consumer {
         }
     }
 
-    fn expire_queue(&mut self, now: Time, subject: &Arc<str>, context: &mut Context) {
+    fn expire_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, context: &mut Context) {
         let ready = self.queues.next_turn();
         let settings = &self.settings;
         self.queues.edit(subject, |queue| {
@@ -228,7 +228,7 @@ fn note_obstacle(queue: &mut Queue, error: &str) {
 
 /// Counts the failure that a worker reports with a nack or by parking.
 fn fail_as_reported(
-    now: Time,
+    now: MonotonicTime,
     queue: &mut Queue,
     ack: &Acknowledgement,
     settings: &Settings,
@@ -268,7 +268,7 @@ fn count_expiry(queue: &mut Queue, context: &Context) {
 
 /// After a failed attempt, parks a queue if it has used up its attempts, and otherwise has it wait for its retry.
 fn await_retry(
-    now: Time,
+    now: MonotonicTime,
     queue: &mut Queue,
     delay: Option<Duration>,
     settings: &Settings,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_application::table::Change;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::acks::truncated;
@@ -71,7 +71,7 @@ impl Consumer {
     /// [`ACTIVE_FOR`](super::ACTIVE_FOR) after the last call of a worker, a retry or a drop.
     ///
     /// The epoch calls this for all consumers at its `POSITION_INTERVAL`, not for each commit.
-    pub(crate) fn follow_commit(&mut self, now: Time, commit: OperationIndex) {
+    pub(crate) fn follow_commit(&mut self, now: MonotonicTime, commit: OperationIndex) {
         self.scan_through(commit);
         if self.is_active() {
             self.store_position_through(commit);
@@ -103,7 +103,12 @@ impl Consumer {
 
     /// Returns the consumer's change for a checkpoint, and from then on counts it as stored. Returns `None` if nothing has to be stored,
     /// or if the change exceeds `bytes_left`. In the latter case, [`Self::may_have_changed`] stays true.
-    pub(crate) fn checkpoint(&mut self, now: Time, bytes_left: usize, context: &Context) -> Option<Change> {
+    pub(crate) fn checkpoint(
+        &mut self,
+        now: MonotonicTime,
+        bytes_left: usize,
+        context: &Context,
+    ) -> Option<Change> {
         let current = self.to_stored(context);
         plant!(context.planted, ClosedQueueStaysStored, let current = {
             let mut rows = self.stored.as_ref().map(|stored| stored.rows.clone()).unwrap_or_default();

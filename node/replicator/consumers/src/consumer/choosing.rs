@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raftlog_planted::plant;
 use raftlog_proto::v1;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
@@ -35,7 +35,7 @@ pub(super) struct RetryShare {
     /// leased.
     debt: Duration,
     /// The leased time up to this moment is included in `debt`.
-    counted_at: Time,
+    counted_at: MonotonicTime,
 }
 
 /// For each list, the turn before which a pull may take no queue. So the pull looks at each such queue once, not once for each lease.
@@ -49,7 +49,7 @@ impl Consumer {
     /// Issues as many leases as the pull asks for, and as are possible now. They are sorted by their first operations.
     pub(super) fn lease_for(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         pull: &Pull,
         budget: usize,
         context: &Context,
@@ -101,7 +101,13 @@ impl Consumer {
     }
 
     /// Leases the first `count` cached operations of a ready queue.
-    fn issue(&mut self, now: Time, pull: &Pull, subject: &Arc<str>, count: usize) -> Option<v1::Lease> {
+    fn issue(
+        &mut self,
+        now: MonotonicTime,
+        pull: &Pull,
+        subject: &Arc<str>,
+        count: usize,
+    ) -> Option<v1::Lease> {
         let number = self.tokens.issue();
         let token = self.tokens.token_of(number);
         let terms = Terms {
@@ -201,7 +207,7 @@ impl Consumer {
     /// Chooses the queue for the next lease, and opens it if necessary. The queue is ready, and its next operation is cached.
     fn choose_queue(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         pull: &Pull,
         skipped: &mut Skipped,
         budget: usize,
@@ -276,7 +282,7 @@ impl Consumer {
 
     /// Adds the leased time since the last call to the [`RetryShare`]. It has to be called before any lease begins or ends, because it
     /// assumes that the current leases have lasted since the last call.
-    pub(super) fn account_retries(&mut self, now: Time, context: &Context) {
+    pub(super) fn account_retries(&mut self, now: MonotonicTime, context: &Context) {
         let elapsed = now - self.retry_share.counted_at;
         self.retry_share.counted_at = now;
         let leased =

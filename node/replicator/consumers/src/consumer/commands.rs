@@ -8,7 +8,7 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::ahead::Ahead;
@@ -46,7 +46,7 @@ impl Consumer {
     /// Takes new settings, which have the same order. If the filter differs, it applies to the operations after the position. With the
     /// order `subject`, open queues that it no longer selects are given up. With the order `log`, the open queue is read again. Running
     /// leases go on, so that no second worker gets their queues.
-    pub(crate) fn configure(&mut self, now: Time, settings: Settings, context: &mut Context) {
+    pub(crate) fn configure(&mut self, now: MonotonicTime, settings: Settings, context: &mut Context) {
         let before = std::mem::replace(&mut self.settings, settings);
         let delay = self.settings.delay;
         if delay != before.delay {
@@ -113,7 +113,7 @@ impl Consumer {
 
     /// With the order `log`, a new filter selects other operations for the only queue. If that has failed, a read has to tell whether the
     /// operation at fault still matches.
-    fn read_only_queue_again(&mut self, now: Time) {
+    fn read_only_queue_again(&mut self, now: MonotonicTime) {
         let position = self.ahead.position();
         let has_failed = self.queues.edit(&Arc::default(), |queue| {
             if !queue.is_leased() {
@@ -139,7 +139,7 @@ impl Consumer {
     /// Forgets all queues and leases, and begins again after `position`. The pulls that wait go on waiting.
     pub(crate) fn reset(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         settings: Settings,
         position: OperationIndex,
         context: &mut Context,
@@ -161,7 +161,7 @@ impl Consumer {
     /// of the selected queues. Returns the number of queues that have changed.
     pub(crate) fn retry(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         command: u64,
         request: &v1::RetryQueuesRequest,
         context: &Context,
@@ -198,7 +198,7 @@ impl Consumer {
     /// instead, and its queue need not have failed.
     pub(crate) fn drop_operations(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         command: u64,
         request: &v1::DropOperationsRequest,
         context: &Context,
@@ -283,7 +283,7 @@ impl Consumer {
     }
 
     /// Notes that a command has changed these queues. Returns their number.
-    pub(super) fn queues_commanded(&mut self, now: Time, subjects: &[Arc<str>]) -> u32 {
+    pub(super) fn queues_commanded(&mut self, now: MonotonicTime, subjects: &[Arc<str>]) -> u32 {
         self.unstored.has_command |= !subjects.is_empty();
         // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
         self.activate(now);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use raftlog_planted::plant;
 use raftlog_proto::v1::{ConsumerFilter, DeclareConsumerRequest};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::workers::Worker;
@@ -29,8 +29,8 @@ const PRESENT_FOR: Duration = Duration::from_secs(10);
 const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10).saturating_add(POSITION_INTERVAL);
 
 /// The time that lies this long before `now`, or the earliest time.
-fn before(now: Time, span: Duration) -> Time {
-    Time(now.0.saturating_sub((Time(0) + span).0))
+fn before(now: MonotonicTime, span: Duration) -> MonotonicTime {
+    MonotonicTime(now.0.saturating_sub((MonotonicTime(0) + span).0))
 }
 
 impl Consumer {
@@ -105,7 +105,7 @@ impl Consumer {
     /// Notes that a worker has declared the consumer, with the filter and the delay that it has given.
     pub(crate) fn note_declaration(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         name: &WorkerName,
         filter: Option<Arc<ConsumerFilter>>,
         delay: Option<Duration>,
@@ -122,7 +122,12 @@ impl Consumer {
     }
 
     /// Notes that a worker has declared or pulled with this filter.
-    pub(super) fn note_worker(&mut self, now: Time, name: &WorkerName, filter: Option<Arc<ConsumerFilter>>) {
+    pub(super) fn note_worker(
+        &mut self,
+        now: MonotonicTime,
+        name: &WorkerName,
+        filter: Option<Arc<ConsumerFilter>>,
+    ) {
         // The workers without a name count as one, which takes everything.
         let filter = filter.filter(|_| name.is_named());
         let known = self.workers.get(name);
@@ -137,7 +142,7 @@ impl Consumer {
 
     /// Finds out which workers are present, and which queues they serve. The epoch calls this at its [`POSITION_INTERVAL`], and a poll
     /// does after a worker has come or a filter has changed.
-    pub(crate) fn review_workers(&mut self, now: Time) {
+    pub(crate) fn review_workers(&mut self, now: MonotonicTime) {
         self.is_review_due = false;
         let pulling = self.pulls.iter().map(|pull| &pull.worker);
         for name in pulling.chain(self.queues.workers()) {
@@ -163,7 +168,7 @@ impl Consumer {
     }
 
     /// Returns the distinct filters of the present workers. Returns none if one of those workers takes everything that the consumer has.
-    fn filters_of_present_workers(&self, now: Time) -> Vec<Arc<ConsumerFilter>> {
+    fn filters_of_present_workers(&self, now: MonotonicTime) -> Vec<Arc<ConsumerFilter>> {
         let mut filters = Vec::new();
         for worker in self.workers.seen_since(before(now, PRESENT_FOR)) {
             match &worker.filter {
@@ -195,7 +200,11 @@ impl Consumer {
     }
 
     /// Returns other settings if the time of entries or of a longer delay is up. It has to follow a review.
-    pub(crate) fn settings_without_old_workers(&self, now: Time, context: &Context) -> Option<Settings> {
+    pub(crate) fn settings_without_old_workers(
+        &self,
+        now: MonotonicTime,
+        context: &Context,
+    ) -> Option<Settings> {
         // A new leader does not know which workers the leader before it has seen.
         let knows_workers = now >= self.served_since + ENTRY_STAYS_FOR;
         plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
@@ -221,7 +230,7 @@ impl Consumer {
                 .any(|name| self.is_working(name))
     }
 
-    fn shorter_delay(&self, now: Time) -> Option<Duration> {
+    fn shorter_delay(&self, now: MonotonicTime) -> Option<Duration> {
         let shortening = self.shortening.as_ref()?;
         if !self.is_updater_working(&shortening.worker, |worker| {
             worker.delay == Some(shortening.delay)
@@ -235,7 +244,7 @@ impl Consumer {
         (kept < self.settings.delay).then_some(kept)
     }
 
-    fn narrower_filter(&self, now: Time) -> Option<Arc<ConsumerFilter>> {
+    fn narrower_filter(&self, now: MonotonicTime) -> Option<Arc<ConsumerFilter>> {
         let update = self.update.as_ref()?;
         if !self.is_updater_working(&update.worker, |worker| {
             worker.filter.as_ref() == Some(&update.filter)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::ahead::Ahead;
@@ -63,7 +63,7 @@ impl Consumer {
         }
     }
 
-    pub(super) fn erasures_read(&mut self, now: Time, found: Found) {
+    pub(super) fn erasures_read(&mut self, now: MonotonicTime, found: Found) {
         self.reads.is_reading_erasures = false;
         match found {
             Found::Operations { operations, through } => {
@@ -82,7 +82,7 @@ impl Consumer {
         self.unstored.concerns_workers = true;
     }
 
-    fn obey(&mut self, now: Time, erasure: &ErasureSelection) {
+    fn obey(&mut self, now: MonotonicTime, erasure: &ErasureSelection) {
         let order = self.settings.order;
         let concerns_filter = self.may_match(erasure);
         let concerns = |subject: &str, queue: &Queue| {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::worker_name::WorkerName;
 
@@ -28,7 +28,7 @@ pub(super) struct Lease {
     /// Its operations that are not done.
     pub(super) operations: VecDeque<(OperationIndex, UnixMicros)>,
     /// When it began, or an operation of it was last done.
-    pub(super) progress_at: Time,
+    pub(super) progress_at: MonotonicTime,
     /// It began with one operation, so a failure is the fault of that operation.
     pub(super) is_single: bool,
     /// Its failure was counted when it expired. It stays one attempt, whatever the worker says later.
@@ -41,7 +41,11 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub(super) fn new(now: Time, terms: Terms, operations: VecDeque<(OperationIndex, UnixMicros)>) -> Self {
+    pub(super) fn new(
+        now: MonotonicTime,
+        terms: Terms,
+        operations: VecDeque<(OperationIndex, UnixMicros)>,
+    ) -> Self {
         Self {
             terms,
             is_single: operations.len() == 1,

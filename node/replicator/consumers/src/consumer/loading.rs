@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
 use super::lease::{Lease, Terms};
@@ -15,7 +15,7 @@ use crate::stored::{self, Row, Stored};
 use crate::{Context, filter};
 
 impl Consumer {
-    pub(crate) fn load(now: Time, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
+    pub(crate) fn load(now: MonotonicTime, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
         let mut rows: Vec<_> = stored
             .rows
@@ -49,7 +49,7 @@ impl Consumer {
         consumer
     }
 
-    fn load_queue(&mut self, now: Time, subject: &Arc<str>, row: &Row, context: &Context) {
+    fn load_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, row: &Row, context: &Context) {
         let mut queue = Queue::new(self.queues.next_turn(), row.next, row.time, self.ahead.position());
         queue.is_unchecked = self.settings.order == Order::Log;
         // A row does not say where the last lease has ended.
@@ -75,7 +75,7 @@ impl Consumer {
     }
 
     /// Continues a lease of the previous epoch, and begins its timeouts again. A lease that does not fit its row is lost.
-    fn inherit_lease(&mut self, now: Time, subject: &Arc<str>, stored: &stored::Lease) {
+    fn inherit_lease(&mut self, now: MonotonicTime, subject: &Arc<str>, stored: &stored::Lease) {
         let position = self.ahead.position();
         let queue = self.queues.all().get(subject);
         let is_at_next = |first: &OperationIndex| queue.is_some_and(|queue| queue.next == *first);

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use crate::api::{CallId, Refusal};
 use crate::effect::Effect;
@@ -114,20 +114,20 @@ pub(crate) struct Consumer {
     stored: Option<Stored>,
     /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
     /// reset.
-    pub(crate) stored_at: Time,
-    served_since: Time,
+    pub(crate) stored_at: MonotonicTime,
+    served_since: MonotonicTime,
     /// When the latest pull arrived, or 0 if none has in this epoch. Only the status uses it.
     last_pull: UnixMicros,
     /// `None` if the consumer is not active.
-    active_until: Option<Time>,
+    active_until: Option<MonotonicTime>,
     /// When the consumer has to be polled. Every event sets it to [`AT_ONCE`].
-    pub(crate) deadline: Time,
+    pub(crate) deadline: MonotonicTime,
 }
 
 impl Consumer {
     /// A consumer without queues.
     pub(crate) fn new(
-        now: Time,
+        now: MonotonicTime,
         name: Arc<str>,
         settings: Settings,
         position: OperationIndex,
@@ -204,7 +204,7 @@ impl Consumer {
         }
     }
 
-    fn activate(&mut self, now: Time) {
+    fn activate(&mut self, now: MonotonicTime) {
         self.forget_idle_scan();
         self.active_until = Some(now + ACTIVE_FOR);
         self.deadline = AT_ONCE;
@@ -230,7 +230,7 @@ impl Consumer {
     }
 
     /// Does everything that is due. If the consumer is active, it may cache operations with a weight of `budget`.
-    pub(crate) fn poll(&mut self, now: Time, budget: usize, context: &mut Context) {
+    pub(crate) fn poll(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
         if self.has_pulls() {
             self.activate(now);
         } else if self.active_until.take_if(|until| *until <= now).is_some() {
@@ -262,11 +262,14 @@ impl Consumer {
         self.begin_reads(now, budget, context);
         self.continue_tally(context);
         let timers = [List::LeasedFirst, List::LeasedRetry, List::Waiting].into_iter();
-        let timers = timers.filter_map(|list| Some(Time(self.queues.list(list).first()?.0)));
+        let timers = timers.filter_map(|list| Some(MonotonicTime(self.queues.list(list).first()?.0)));
         let times = timers.chain(self.pulls.iter().flat_map(Pull::times));
         let times = times.chain(self.reads.times()).chain(self.active_until);
         let times = times.chain(self.admission_times());
-        self.deadline = times.filter(|time| *time > now).min().unwrap_or(Time::NEVER);
+        self.deadline = times
+            .filter(|time| *time > now)
+            .min()
+            .unwrap_or(MonotonicTime::NEVER);
     }
 
     fn read_of(

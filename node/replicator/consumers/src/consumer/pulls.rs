@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_planted::plant;
 use raftlog_proto::v1::{self, ConsumerFilter};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
 use super::budget::PLENTY_DIVISOR;
@@ -49,16 +49,16 @@ pub(super) struct Pull {
     pub(super) bytes_max: usize,
     /// The commit index at its arrival.
     commit: OperationIndex,
-    arrived: Time,
+    arrived: MonotonicTime,
     /// The wall clock at its arrival.
     wall_time: UnixMicros,
     /// The end of the wait that the worker has asked for. The pull may wait longer for reads: see `FILL_WAIT` and `EMPTY_WAIT`.
-    until: Time,
+    until: MonotonicTime,
 }
 
 impl Pull {
     /// The times at which the pull may have to be answered.
-    pub(super) fn times(&self) -> [Time; 3] {
+    pub(super) fn times(&self) -> [MonotonicTime; 3] {
         [self.arrived + FILL_WAIT, self.arrived + EMPTY_WAIT, self.until]
     }
 
@@ -69,7 +69,7 @@ impl Pull {
             .is_none_or(|own| filter::matches(own, subject))
     }
 
-    pub(super) fn wall_time_at(&self, now: Time) -> UnixMicros {
+    pub(super) fn wall_time_at(&self, now: MonotonicTime) -> UnixMicros {
         self.wall_time + (now - self.arrived)
     }
 }
@@ -78,7 +78,7 @@ impl Consumer {
     /// Checks a pull, and has it wait. The next poll serves it.
     pub(crate) fn pull(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: CallId,
         request: &v1::PullRequest,
         commit: OperationIndex,
@@ -149,7 +149,7 @@ impl Consumer {
     /// for example because a gateway or a stopping node has cut them. Their leases would otherwise have to expire.
     fn end_abandoned_pulls(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         worker: &WorkerName,
         request: &v1::PullRequest,
         context: &mut Context,
@@ -186,7 +186,7 @@ impl Consumer {
     }
 
     /// Gives leases to the pulls that wait, and answers those whose time is up.
-    pub(super) fn serve_pulls(&mut self, now: Time, budget: usize, context: &mut Context) {
+    pub(super) fn serve_pulls(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
         // The filters for which a pull has found nothing. `None` stands for the consumer's own.
         let mut exhausted = Vec::new();
         let mut at = 0;
@@ -249,7 +249,7 @@ impl Consumer {
         awaited.filter(|_| self.gives_leases()).cloned()
     }
 
-    fn end_expired_pulls(&mut self, now: Time, context: &mut Context) {
+    fn end_expired_pulls(&mut self, now: MonotonicTime, context: &mut Context) {
         let mut pulls = std::mem::take(&mut self.pulls);
         pulls.retain(|pull| {
             let may_get_lease =

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::lease::{Lease, Terms};
 use crate::worker_name::WorkerName;
@@ -48,9 +48,9 @@ pub(super) enum State {
     /// The queue can be leased once its next operation is cached. Lower turns come first.
     Ready { turn: u64 },
     /// A worker has a lease, which expires at this time.
-    Leased { until: Time },
+    Leased { until: MonotonicTime },
     /// The queue becomes ready at this time: after the backoff of a failure, or to look again for operations that are gone.
-    Waiting { until: Time },
+    Waiting { until: MonotonicTime },
     /// The queue becomes ready when its next operation, which has this time, is due.
     Scheduled { time: UnixMicros },
     /// The queue gets no lease until its owner retries it or drops its operation.
@@ -200,7 +200,7 @@ impl Queue {
     }
 
     /// Leases the first `count` cached operations, and no longer keeps their data.
-    pub(super) fn lease(&mut self, now: Time, terms: Terms, count: usize) -> Vec<LoggedOperation> {
+    pub(super) fn lease(&mut self, now: MonotonicTime, terms: Terms, count: usize) -> Vec<LoggedOperation> {
         assert!(
             matches!(self.state, State::Ready { .. }),
             "a queue has one lease at a time"
@@ -222,7 +222,7 @@ impl Queue {
     }
 
     /// Counts the operations of the lease up to and including `through` as done. Returns their number. The lease itself does not end.
-    pub(super) fn finish(&mut self, now: Time, through: OperationIndex) -> usize {
+    pub(super) fn finish(&mut self, now: MonotonicTime, through: OperationIndex) -> usize {
         let Some(lease) = &mut self.lease else { return 0 };
         let count = lease.operations.partition_point(|(index, _)| *index <= through);
         let last = lease.operations.drain(..count).next_back();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use raftlog_planted::plant;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
 use super::budget::{
@@ -68,7 +68,7 @@ pub(super) struct Gap {
     /// The members keep the operations from this index on.
     pub(super) first_kept: OperationIndex,
     /// The next scan looks for the missing operations at this time.
-    look_again: Time,
+    look_again: MonotonicTime,
 }
 
 /// The reads in progress, and when the next may begin.
@@ -79,13 +79,13 @@ pub(super) struct Reads {
     /// above it has no end, and waits for a match.
     pub(super) wanted_through: OperationIndex,
     /// An inactive consumer does not scan before this time.
-    pub(super) idle_until: Time,
+    pub(super) idle_until: MonotonicTime,
     /// After a failed read, no scan or refill begins before this time.
-    failed_until: Time,
+    failed_until: MonotonicTime,
     /// Set if the last scan found that its operations are gone.
     pub(super) gap: Option<Gap>,
     /// The first index of the last read that has met a damaged chunk, and when that was.
-    damage: Option<(OperationIndex, Time)>,
+    damage: Option<(OperationIndex, MonotonicTime)>,
     /// The number of refills of single queues that are in progress.
     refills: usize,
     is_refilling_all: bool,
@@ -106,7 +106,7 @@ impl Reads {
         };
     }
 
-    fn note_damage(&mut self, now: Time, read: &Read, found: &Found) {
+    fn note_damage(&mut self, now: MonotonicTime, read: &Read, found: &Found) {
         match (&read.purpose, found) {
             // A count holds up no operation, and queues are refilled singly after a refill of all has failed.
             (Purpose::Count(_) | Purpose::CountDue(..) | Purpose::RefillAll, _) => {}
@@ -117,12 +117,12 @@ impl Reads {
     }
 
     /// Whether the consumer waits at a damaged chunk. A read that is still needed is repeated well within [`IDLE_INTERVAL`].
-    pub(super) fn meets_damage(&self, now: Time) -> bool {
+    pub(super) fn meets_damage(&self, now: MonotonicTime) -> bool {
         self.damage.is_some_and(|(_, met)| now < met + IDLE_INTERVAL)
     }
 
     /// The times at which a read may become possible.
-    pub(super) fn times(&self) -> impl Iterator<Item = Time> {
+    pub(super) fn times(&self) -> impl Iterator<Item = MonotonicTime> {
         [self.idle_until, self.failed_until]
             .into_iter()
             .chain(self.gap.map(|gap| gap.look_again))
@@ -221,7 +221,7 @@ impl Consumer {
     }
 
     /// Begins the reads that are needed.
-    pub(super) fn begin_reads(&mut self, now: Time, budget: usize, context: &mut Context) {
+    pub(super) fn begin_reads(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
         self.reads.budget = budget;
         if now < self.reads.failed_until {
             return;
@@ -236,7 +236,7 @@ impl Consumer {
     }
 
     /// Begins a scan if more matches are wanted, and no suitable scan is in progress.
-    fn scan(&mut self, now: Time, budget: usize, context: &mut Context) {
+    fn scan(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
         if self.ahead.first_scheduled().is_some() {
             return;
         }
@@ -345,7 +345,7 @@ impl Consumer {
     }
 
     /// Takes the result of a read. The consumer may have changed since the read began, but the result is still true of its part of the log.
-    pub(crate) fn found(&mut self, now: Time, read: &Read, found: Found, context: &Context) {
+    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
         if read.generation != self.generation {
             return;
         }
@@ -370,7 +370,7 @@ impl Consumer {
         }
     }
 
-    fn scanned(&mut self, now: Time, read: &Read, found: Found, context: &Context) {
+    fn scanned(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
         // The result of a scan that was replaced is not needed.
         if self.reads.scan.take_if(|scan| scan == read).is_none() || read.from != self.ahead.scanned + 1 {
             return;
@@ -402,7 +402,7 @@ impl Consumer {
         }
     }
 
-    fn refilled(&mut self, now: Time, subject: &Arc<str>, from: OperationIndex, found: Found) {
+    fn refilled(&mut self, now: MonotonicTime, subject: &Arc<str>, from: OperationIndex, found: Found) {
         self.reads.refills -= 1;
         let ready = self.queues.next_turn();
         self.queues.edit(subject, |queue| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
 use super::queue::{Queue, State};
@@ -18,7 +18,7 @@ impl Consumer {
     /// Returns the number of queues that have changed, which is 0 or 1.
     pub(crate) fn redeliver(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         command: u64,
         request: &v1::RedeliverRequest,
         context: &Context,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_proto::v1::{self, ConsumerStall, QueueState};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
 use super::queue::{Queue, State};
@@ -134,7 +134,12 @@ impl Consumer {
     }
 
     /// Returns the settings and the status, as clients get them.
-    pub(crate) fn describe(&self, now: Time, commit: OperationIndex, context: &Context) -> v1::Consumer {
+    pub(crate) fn describe(
+        &self,
+        now: MonotonicTime,
+        commit: OperationIndex,
+        context: &Context,
+    ) -> v1::Consumer {
         let counts = self.counts(commit, context);
         let mut status = v1::ConsumerStatus {
             position: self.ahead.position().0,

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::pulls::Pull;
@@ -21,7 +21,7 @@ use crate::worker_name::WorkerName;
 pub(super) struct Reservation {
     worker: WorkerName,
     /// From this time on, the attempt no longer waits for an idle worker.
-    until: Time,
+    until: MonotonicTime,
 }
 
 /// The leases that a pull may get now.
@@ -37,7 +37,7 @@ pub(super) enum Admission {
 
 impl Consumer {
     /// Decides what a pull may get next. If a last attempt needs an idle worker, this may reserve the worker of the pull.
-    pub(super) fn admit(&mut self, now: Time, pull: &Pull, context: &Context) -> Admission {
+    pub(super) fn admit(&mut self, now: MonotonicTime, pull: &Pull, context: &Context) -> Admission {
         let load = self.queues.load_of(&pull.worker);
         let holds_suspect = load.suspects > 0;
         plant!(context.planted, SuspectsShareAWorker, let holds_suspect = false);
@@ -57,7 +57,7 @@ impl Consumer {
         }
         let queue = self.queues.all().get(&subject);
         if !queue.is_some_and(|queue| self.settings.parks_after(queue.blamed.saturating_add(1))) {
-            self.workers.see(now, &pull.worker).alone_until = Time::default();
+            self.workers.see(now, &pull.worker).alone_until = MonotonicTime::default();
             return Admission::Others { suspect };
         }
         let reservation = self.reservations.get(&subject);
@@ -95,7 +95,7 @@ impl Consumer {
     }
 
     /// The times at which a waiting pull may be admitted again.
-    pub(super) fn admission_times(&self) -> impl Iterator<Item = Time> {
+    pub(super) fn admission_times(&self) -> impl Iterator<Item = MonotonicTime> {
         let has_retries = !self.queues.list(List::LeasedRetry).is_empty();
         let pulls = self.pulls.iter().filter(move |_| has_retries);
         let alone = pulls.filter_map(|pull| Some(self.workers.get(&pull.worker)?.alone_until));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use raftlog_proto::v1::ConsumerFilter;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::worker_name::WorkerName;
 
@@ -22,11 +22,11 @@ pub(super) struct Worker {
     /// `None` if it has declared no delay, or has no name. It then relies on the delay that the consumer has.
     pub(super) delay: Option<Duration>,
     /// When it last declared, or was known to hold a pull or a lease.
-    pub(super) seen: Time,
+    pub(super) seen: MonotonicTime,
     /// The highest number of its pulls.
     pub(super) last_pull: u64,
     /// While it holds a suspect, it gets no other lease before this time.
-    pub(super) alone_until: Time,
+    pub(super) alone_until: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Workers {
     }
 
     /// The workers that were seen at this time or later.
-    pub(super) fn seen_since(&self, time: Time) -> impl Iterator<Item = &Worker> {
+    pub(super) fn seen_since(&self, time: MonotonicTime) -> impl Iterator<Item = &Worker> {
         self.by_name.values().filter(move |worker| worker.seen >= time)
     }
 
@@ -56,7 +56,7 @@ impl Workers {
     }
 
     /// Notes that a worker is there, and returns it.
-    pub(super) fn see(&mut self, now: Time, name: &WorkerName) -> &mut Worker {
+    pub(super) fn see(&mut self, now: MonotonicTime, name: &WorkerName) -> &mut Worker {
         if !self.by_name.contains_key(name) {
             self.make_room();
         }
@@ -66,7 +66,12 @@ impl Workers {
     }
 
     /// Notes that a worker is there, and has this filter.
-    pub(super) fn set_filter(&mut self, now: Time, name: &WorkerName, filter: Option<Arc<ConsumerFilter>>) {
+    pub(super) fn set_filter(
+        &mut self,
+        now: MonotonicTime,
+        name: &WorkerName,
+        filter: Option<Arc<ConsumerFilter>>,
+    ) {
         let bytes = bytes_of(filter.as_deref());
         let before = std::mem::replace(&mut self.see(now, name).filter, filter);
         self.filters_bytes = self.filters_bytes + bytes - bytes_of(before.as_deref());
@@ -74,7 +79,7 @@ impl Workers {
     }
 
     /// Forgets the workers that were last seen before this time.
-    pub(super) fn forget_before(&mut self, time: Time) {
+    pub(super) fn forget_before(&mut self, time: MonotonicTime) {
         for (_, worker) in self.by_name.extract_if(.., |_, worker| worker.seen < time) {
             self.filters_bytes -= bytes_of(worker.filter.as_deref());
         }

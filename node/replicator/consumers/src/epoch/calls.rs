@@ -9,7 +9,7 @@ use raftlog_planted::plant;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectView;
 use super::views::View;
@@ -89,7 +89,13 @@ fn check_level(settings: &Settings, context: &Context) -> Result<(), Refusal> {
 }
 
 impl Epoch {
-    pub(crate) fn call(&mut self, now: Time, id: CallId, mut call: Call, context: &mut Context) -> Intake {
+    pub(crate) fn call(
+        &mut self,
+        now: MonotonicTime,
+        id: CallId,
+        mut call: Call,
+        context: &mut Context,
+    ) -> Intake {
         let before = self.last_command;
         let is_busy = self.viewers.len() + self.held_answers.len() >= WAITING_MAX;
         let busy = Refusal::Busy("too many calls about consumers are in progress: try again later");
@@ -127,7 +133,7 @@ impl Epoch {
     /// Checks a call, and applies it to the state in memory. A call that changes a consumer advances `last_command`.
     fn begin_call(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: CallId,
         call: &mut Call,
         context: &mut Context,
@@ -228,7 +234,7 @@ impl Epoch {
     /// Changes the settings of a consumer. That is a command only if they differ afterwards.
     fn change_settings(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         caller: &ConsumerCaller,
         name: &str,
         change: fn(&mut Settings),
@@ -261,7 +267,7 @@ impl Epoch {
     /// Creates a consumer, or changes the settings of an existing one.
     fn declare(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         request: &v1::DeclareConsumerRequest,
         call: &Call,
         context: &mut Context,
@@ -317,7 +323,7 @@ impl Epoch {
 
     fn create(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         name: &str,
         given: &v1::ConsumerSettings,
         worker: &WorkerName,

@@ -15,7 +15,7 @@ use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Tabl
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::EpochCheckpoint;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{CallId, Refusal, Response};
 use crate::consumer::Consumer;
@@ -78,13 +78,13 @@ pub(crate) struct Epoch {
     /// Set while a checkpoint is uncommitted. Its commit makes the commands up to this number committed.
     in_flight: Option<u64>,
     /// The earliest time for the next checkpoint.
-    next_checkpoint: Time,
+    next_checkpoint: MonotonicTime,
     /// A consumer may have changed since the last checkpoint.
     wants_checkpoint: bool,
     /// Positions have to be stored up to this committed operation, unless a match holds them back.
     store_through: OperationIndex,
     /// When the positions next follow the commit index.
-    next_positions: Time,
+    next_positions: MonotonicTime,
     /// The log or a disk is too full for checkpoints.
     is_full: bool,
     viewers: Vec<Viewer>,
@@ -94,7 +94,7 @@ pub(crate) struct Epoch {
 
 impl Epoch {
     pub(crate) fn begin(
-        now: Time,
+        now: MonotonicTime,
         number: u64,
         table: &Table,
         context: &mut Context,
@@ -224,7 +224,7 @@ impl Epoch {
         }
     }
 
-    pub(crate) fn found(&mut self, now: Time, read: &Read, found: Found, context: &Context) {
+    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
         if let Purpose::Subject(call) = read.purpose {
             self.found_for_viewer(call, read, found);
         } else if let Some(consumer) = self.consumers.get_mut(&read.consumer) {
@@ -232,7 +232,7 @@ impl Epoch {
         }
     }
 
-    pub(crate) fn poll(&mut self, now: Time, commit: OperationIndex, context: &mut Context) {
+    pub(crate) fn poll(&mut self, now: MonotonicTime, commit: OperationIndex, context: &mut Context) {
         if self.phase == Phase::HandingOver {
             self.store_positions_through(commit);
         }
@@ -289,7 +289,7 @@ impl Epoch {
     }
 
     /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
-    fn complete_updates(&mut self, now: Time, context: &mut Context) {
+    fn complete_updates(&mut self, now: MonotonicTime, context: &mut Context) {
         for (name, consumer) in &mut self.consumers {
             if let Some(settings) = consumer.settings_without_old_workers(now, context) {
                 self.last_command += 1;
@@ -301,7 +301,7 @@ impl Epoch {
         }
     }
 
-    pub(crate) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> MonotonicTime {
         let consumers = self.consumers.values().map(|consumer| consumer.deadline);
         let viewers = self.viewers.iter().map(|viewer| viewer.until);
         let positions = (!self.consumers.is_empty()).then_some(self.next_positions);
@@ -311,20 +311,20 @@ impl Epoch {
             .fold(self.checkpoint_deadline(), Ord::min)
     }
 
-    fn checkpoint_deadline(&self) -> Time {
+    fn checkpoint_deadline(&self) -> MonotonicTime {
         // No command is accepted while the log is full, but one that was accepted before has to reach the node.
         let is_wanted =
             self.committed_command < self.last_command || (self.wants_checkpoint && !self.is_full);
         match self.phase {
             Phase::HandingOver if self.in_flight.is_none() => AT_ONCE,
             Phase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
-            _ => Time::NEVER,
+            _ => MonotonicTime::NEVER,
         }
     }
 
     /// Sends a checkpoint with the changes of as many consumers as fit. Consumers with commands come first, and then those that were stored
     /// longest ago. The change of one consumer is never split.
-    fn checkpoint(&mut self, now: Time, context: &mut Context) {
+    fn checkpoint(&mut self, now: MonotonicTime, context: &mut Context) {
         let deleted = std::mem::take(&mut self.deleted);
         let mut changes = Changes(
             deleted

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::subject::SubjectView;
 use super::{CallKind, Epoch};
@@ -39,9 +39,9 @@ pub(super) struct Viewer {
     pub(super) id: CallId,
     pub(super) kind: CallKind,
     /// It waits for an exact status until this time.
-    status_until: Time,
+    status_until: MonotonicTime,
     /// The next time at which it may have to be answered.
-    pub(super) until: Time,
+    pub(super) until: MonotonicTime,
     view: View,
     caller: ConsumerCaller,
     /// The view has to cover the operations up to this index.
@@ -74,7 +74,7 @@ impl Viewer {
 
 impl Epoch {
     /// Has a call wait for its view, and asks its consumers for the reads that the view needs.
-    pub(super) fn view(&mut self, now: Time, id: CallId, kind: CallKind, view: View, call: Call) {
+    pub(super) fn view(&mut self, now: MonotonicTime, id: CallId, kind: CallKind, view: View, call: Call) {
         let viewer = Viewer {
             id,
             kind,
@@ -114,7 +114,7 @@ impl Epoch {
     }
 
     /// Continues the work for a viewer. Returns whether its view is exact, or its time is up.
-    fn advance(&self, now: Time, viewer: &mut Viewer, context: &mut Context) -> bool {
+    fn advance(&self, now: MonotonicTime, viewer: &mut Viewer, context: &mut Context) -> bool {
         let shown: Vec<_> = self
             .consumers
             .iter()
@@ -136,7 +136,7 @@ impl Epoch {
     }
 
     /// Answers the viewers whose views are exact, or whose time is up.
-    pub(super) fn answer_viewers(&mut self, now: Time, context: &mut Context) {
+    pub(super) fn answer_viewers(&mut self, now: MonotonicTime, context: &mut Context) {
         for mut viewer in std::mem::take(&mut self.viewers) {
             if self.advance(now, &mut viewer, context) {
                 let response = self.response(now, &viewer, context);
@@ -156,7 +156,7 @@ impl Epoch {
         }
     }
 
-    fn response(&self, now: Time, viewer: &Viewer, context: &Context) -> Result<Response, Refusal> {
+    fn response(&self, now: MonotonicTime, viewer: &Viewer, context: &Context) -> Result<Response, Refusal> {
         if !viewer.caller.views_all {
             access::may_consume(&viewer.caller)?;
         }

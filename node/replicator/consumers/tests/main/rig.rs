@@ -16,7 +16,7 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerSettings, LeaseAction, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 pub(crate) type CallResult = Result<Response, Refusal>;
 
@@ -34,7 +34,7 @@ pub(crate) struct Cost {
 
 pub(crate) struct Rig {
     pub(crate) core: ConsumerCore,
-    pub(crate) now: Time,
+    pub(crate) now: MonotonicTime,
     pub(crate) caller: ConsumerCaller,
     /// The consumer that calls are about.
     pub(crate) name: String,
@@ -143,7 +143,7 @@ impl Rig {
     pub(crate) fn new(limits: Limits) -> Self {
         let mut rig = Self {
             core: ConsumerCore::new(limits, Planted::default(), 1),
-            now: Time(1_000_000),
+            now: MonotonicTime(1_000_000),
             caller: ConsumerCaller {
                 name: "root".into(),
                 admin: true,

@@ -9,7 +9,7 @@ use raftlog_delivery::{
 };
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::{Claim, Hold};
 use super::deliveries::{Beginning, Delivery, Failing, Phase, Role, Sequence};
@@ -20,7 +20,13 @@ use super::{AttemptId, Change, Effect, Failure, Notice, OnFailure, ParkedState, 
 const HOLDS_BACK_AFTER: Duration = Duration::from_secs(1);
 
 impl Scheduler {
-    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: AttemptOutcomes, random: f64) {
+    pub(super) fn answered(
+        &mut self,
+        now: MonotonicTime,
+        id: AttemptId,
+        answer: AttemptOutcomes,
+        random: f64,
+    ) {
         let mut delivery = self.deliveries.remove(id);
         assert_eq!(delivery.phase, Phase::Running, "only an attempt is answered");
         let count = delivery.claims.len();
@@ -50,7 +56,7 @@ impl Scheduler {
 
     fn take_outcomes(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         mut delivery: Delivery,
         outcomes: Vec<DeliveryOutcome>,
         random: f64,
@@ -102,7 +108,7 @@ impl Scheduler {
     }
 
     /// Suspects that have failed before the latest success are tried again at once: either an outage is over, or they are to be parked.
-    fn hurry_suspects(&mut self, now: Time) {
+    fn hurry_suspects(&mut self, now: MonotonicTime) {
         while let Some((awaited, id)) = self.deliveries.first_awaiting_success()
             && awaited <= self.history.succeeded
         {
@@ -118,7 +124,7 @@ impl Scheduler {
     }
 
     /// The failures of a delivery, with one more.
-    fn count_failure(&self, now: Time, delivery: &Delivery, failed: DeliveryFailure) -> Failing {
+    fn count_failure(&self, now: MonotonicTime, delivery: &Delivery, failed: DeliveryFailure) -> Failing {
         let before = delivery.failing.as_ref();
         let attempts = before.map_or(0, |before| before.last.attempts);
         let counted = before.map_or(0, |before| before.counted);
@@ -144,7 +150,7 @@ impl Scheduler {
     }
 
     /// Whether the delivery has failed often enough, or held back the window for long enough, to become a suspect.
-    fn is_suspicious(&self, now: Time, delivery: &Delivery, failing: &Failing) -> bool {
+    fn is_suspicious(&self, now: MonotonicTime, delivery: &Delivery, failing: &Failing) -> bool {
         let lasts = delivery
             .first
             .is_some_and(|first| now - first.time >= HOLDS_BACK_AFTER);
@@ -171,7 +177,13 @@ impl Scheduler {
     }
 
     /// Reacts to the failure of a whole batch: it is retried, or halved to find the operation at fault.
-    fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: DeliveryFailure, random: f64) {
+    fn batch_failed(
+        &mut self,
+        now: MonotonicTime,
+        mut delivery: Delivery,
+        failed: DeliveryFailure,
+        random: f64,
+    ) {
         let failing = self.count_failure(now, &delivery, failed);
         let first = failing.last.index;
         let kind = failing.last.failed.kind;
@@ -229,7 +241,13 @@ impl Scheduler {
     }
 
     /// The attempt at a single operation has failed.
-    fn operation_failed(&mut self, now: Time, mut delivery: Delivery, failed: DeliveryFailure, random: f64) {
+    fn operation_failed(
+        &mut self,
+        now: MonotonicTime,
+        mut delivery: Delivery,
+        failed: DeliveryFailure,
+        random: f64,
+    ) {
         let index = delivery.claims[0].operation.index;
         if self.backlog.hold_of(index).is_some() {
             let took = now - delivery.last.time;
@@ -270,7 +288,7 @@ impl Scheduler {
     /// The attempt at an operation of a held queue has failed.
     pub(super) fn held_failed(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         index: OperationIndex,
         failed: DeliveryFailure,
         random: f64,
@@ -297,10 +315,10 @@ fn part_of(batch: &Delivery, claims: Vec<Claim>) -> Delivery {
 }
 
 /// The hold of a queue whose first operation has failed, and whose policy says `next`.
-fn hold_after(now: Time, next: Next, attempts: u64, counted: u64, error: String) -> Hold {
+fn hold_after(now: MonotonicTime, next: Next, attempts: u64, counted: u64, error: String) -> Hold {
     let (state, due) = match next {
         Next::RetryIn(wait) => (ParkedState::Retrying, now + wait),
-        Next::GiveUp(_) => (ParkedState::GivenUp, Time::NEVER),
+        Next::GiveUp(_) => (ParkedState::GivenUp, MonotonicTime::NEVER),
     };
     let status = ParkedStatus {
         state,

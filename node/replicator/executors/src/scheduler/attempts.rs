@@ -6,7 +6,7 @@ use raftlog_delivery::DeliveryFailure;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::Key;
 use super::config::BatchCapacity;
@@ -31,7 +31,7 @@ pub(super) struct History {
     /// that time out would starve the fresh ones, because one of them would always be due.
     is_fresh_next: bool,
     /// Before this time, parked operations are retried only if no other operation waits.
-    pub(super) parked_retries_from: Time,
+    pub(super) parked_retries_from: MonotonicTime,
     /// The load in progress, which takes a slot.
     load: Option<Load>,
 }
@@ -50,7 +50,7 @@ impl History {
     }
 
     /// Notes that the retry of a parked operation has failed after this long. Further retries pause, so that they keep to their share.
-    pub(super) fn parked_retry_failed(&mut self, now: Time, took: Duration, parallel: usize) {
+    pub(super) fn parked_retry_failed(&mut self, now: MonotonicTime, took: Duration, parallel: usize) {
         let pause = took * PARKED_SHARE / u32::try_from(parallel).unwrap_or(u32::MAX);
         self.parked_retries_from = self.parked_retries_from.max(now + pause);
     }
@@ -58,10 +58,10 @@ impl History {
 
 impl Scheduler {
     /// Begins an attempt, or the load of parked operations for one. Returns false if there is nothing to begin.
-    pub(super) fn begin_next(&mut self, now: Time) -> bool {
+    pub(super) fn begin_next(&mut self, now: MonotonicTime) -> bool {
         let parallel = self.config.parallel;
         let is_busy = self.deliveries.running() >= parallel;
-        let is_due = |(due, _): &(Time, _)| *due <= now;
+        let is_due = |(due, _): &(MonotonicTime, _)| *due <= now;
         let may_retry = !is_busy;
         plant!(self.config.planted, TooManyAttempts, let may_retry = true);
         if may_retry && let Some((_, id)) = self.deliveries.first_due().filter(is_due) {
@@ -121,7 +121,7 @@ impl Scheduler {
         BatchCapacity::new(self.batch(role), self.batch_limit)
     }
 
-    fn attempt(&mut self, now: Time, mut delivery: Delivery) {
+    fn attempt(&mut self, now: MonotonicTime, mut delivery: Delivery) {
         let operations = delivery.claims.iter().map(|claim| &claim.operation);
         if !operations
             .clone()
@@ -164,7 +164,7 @@ impl Scheduler {
     }
 
     /// Asks for the first operations of a held queue, because the data of parked operations are only in the store.
-    fn load(&mut self, now: Time, first: OperationIndex, role: Role) {
+    fn load(&mut self, now: MonotonicTime, first: OperationIndex, role: Role) {
         let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
         self.history.load = Some(Load { key, first, role });
         if parked.is_empty() {
@@ -174,7 +174,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn loaded(&mut self, now: Time, operations: &[LogOperation]) {
+    pub(super) fn loaded(&mut self, now: MonotonicTime, operations: &[LogOperation]) {
         let Some(Load { key, first, role }) = self.history.load.take() else {
             return;
         };

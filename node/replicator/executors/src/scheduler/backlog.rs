@@ -11,7 +11,7 @@ use std::sync::Arc;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::config::{BatchCapacity, Config};
 use super::parking::{Change, ParkedEntry, ParkedState, ParkedStatus};
@@ -39,7 +39,7 @@ pub(super) struct Hold {
     /// The attempts that count towards their limit.
     pub(super) counted: u64,
     /// The time of the next attempt, in the state `Retrying`.
-    pub(super) due: Time,
+    pub(super) due: MonotonicTime,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Queue {
 enum Listing {
     Ready(OperationIndex),
     Released(OperationIndex),
-    Retry(Time, OperationIndex),
+    Retry(MonotonicTime, OperationIndex),
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ struct Lists {
     /// has nothing to do with the release of a claim.
     released: BTreeSet<OperationIndex>,
     /// Held queues in the state `Retrying`.
-    retries: BTreeSet<(Time, OperationIndex)>,
+    retries: BTreeSet<(MonotonicTime, OperationIndex)>,
 }
 
 impl Lists {
@@ -158,7 +158,7 @@ impl Backlog {
                 Box::new(Hold {
                     counted: entry.status.attempts,
                     status: entry.status,
-                    due: Time::default(),
+                    due: MonotonicTime::default(),
                 })
             });
             backlog.lists.relist(queue, planted);
@@ -497,7 +497,7 @@ impl Backlog {
         self.lists.released.first().copied()
     }
 
-    pub(super) fn first_retry(&self) -> Option<(Time, OperationIndex)> {
+    pub(super) fn first_retry(&self) -> Option<(MonotonicTime, OperationIndex)> {
         self.lists.retries.first().copied()
     }
 }

@@ -3,7 +3,7 @@
 use raftlog_delivery::DeliveryFailure;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::{Hold, Key};
 use super::deliveries::Phase;
@@ -135,7 +135,7 @@ impl Scheduler {
         let mut resumed = 0;
         while let Some(id) = self.deliveries.first_given_up() {
             let mut delivery = self.deliveries.remove(id);
-            delivery.phase = Phase::Due(Time::default());
+            delivery.phase = Phase::Due(MonotonicTime::default());
             delivery.first = None;
             delivery.failing = None;
             self.deliveries.insert(delivery);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::Claim;
 use super::messages::{AttemptId, Failure};
@@ -16,7 +16,7 @@ pub(super) struct Sequence(pub(super) u64);
 pub(super) struct Beginning {
     /// The sequence number of its first operation.
     pub(super) sequence: Sequence,
-    pub(super) time: Time,
+    pub(super) time: MonotonicTime,
     /// The highest sequence number that had succeeded by then; 0 if none had.
     pub(super) succeeded: Sequence,
 }
@@ -34,7 +34,7 @@ pub(super) enum Role {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The next attempt may begin at this time. `Time::default()` means at once.
-    Due(Time),
+    Due(MonotonicTime),
     Running,
     /// With `--on-failure stop`.
     GivenUp,
@@ -49,7 +49,7 @@ pub(super) struct Failing {
     /// The next sequence number at the time of the last failure. An attempt with this number or a higher number began after that failure.
     pub(super) next_sequence: Sequence,
     /// The earliest time for the next attempt that the endpoint accepts.
-    pub(super) not_before: Time,
+    pub(super) not_before: MonotonicTime,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Delivery {
             halves: Vec::new(),
             is_halving: false,
             role,
-            phase: Phase::Due(Time::default()),
+            phase: Phase::Due(MonotonicTime::default()),
             first: None,
             last: Beginning::default(),
             failing: None,
@@ -97,8 +97,8 @@ impl Delivery {
 pub(super) struct Deliveries {
     all: BTreeMap<AttemptId, Delivery>,
     last_id: u64,
-    due: BTreeSet<(Time, AttemptId)>,
-    due_suspects: BTreeSet<(Time, AttemptId)>,
+    due: BTreeSet<(MonotonicTime, AttemptId)>,
+    due_suspects: BTreeSet<(MonotonicTime, AttemptId)>,
     given_up: BTreeSet<(Sequence, AttemptId)>,
     /// By the sequence number of their first attempt.
     failing: BTreeSet<(Sequence, AttemptId)>,
@@ -183,11 +183,11 @@ impl Deliveries {
         self.failing.len() + self.parked_retries == self.all.len()
     }
 
-    pub(super) fn first_due(&self) -> Option<(Time, AttemptId)> {
+    pub(super) fn first_due(&self) -> Option<(MonotonicTime, AttemptId)> {
         self.due.first().copied()
     }
 
-    pub(super) fn first_due_suspect(&self) -> Option<(Time, AttemptId)> {
+    pub(super) fn first_due_suspect(&self) -> Option<(MonotonicTime, AttemptId)> {
         self.due_suspects.first().copied()
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::backlog::Backlog;
 use super::inherited::Inherited;
@@ -25,14 +25,14 @@ pub(super) struct Lookahead {
     /// operations.
     ended_queues: u64,
     is_reading: bool,
-    not_before: Time,
+    not_before: MonotonicTime,
     /// Operations beyond the window that were added to the backlog.
     taken: BTreeSet<OperationIndex>,
 }
 
 impl Lookahead {
     /// When the next read can begin.
-    pub(super) fn due(&self) -> Option<Time> {
+    pub(super) fn due(&self) -> Option<MonotonicTime> {
         (!self.is_reading && self.taken.len() < TAKEN_MAX).then_some(self.not_before)
     }
 
@@ -61,7 +61,7 @@ impl Lookahead {
     /// Returns the first of the operations whose subject has no earlier operation in the backlog, and that is not done or taken already.
     pub(super) fn search(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         end: OperationIndex,
         operations: Vec<LogOperation>,
         backlog: &Backlog,

@@ -47,7 +47,7 @@ use std::collections::BTreeMap;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use attempts::History;
 use backlog::Backlog;
@@ -110,7 +110,7 @@ impl Scheduler {
     }
 
     /// Handles an event.
-    pub fn handle(&mut self, now: Time, event: Event) {
+    pub fn handle(&mut self, now: MonotonicTime, event: Event) {
         match event {
             Event::Committed(operations) => self.window.extend(operations),
             Event::Answered { id, answer, random } => self.answered(now, id, answer, random),
@@ -134,7 +134,7 @@ impl Scheduler {
     }
 
     /// Everything that is to be done now.
-    pub fn effects(&mut self, now: Time) -> Vec<Effect> {
+    pub fn effects(&mut self, now: MonotonicTime) -> Vec<Effect> {
         self.move_window();
         while self.may_begin() && self.begin_next(now) {}
         if self.lookahead_due().is_some_and(|due| due <= now) {
@@ -152,7 +152,7 @@ impl Scheduler {
     }
 
     /// When there may be further effects without an event, after those of `now`.
-    pub fn wake_at(&self, now: Time) -> Option<Time> {
+    pub fn wake_at(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let retry = self.backlog.first_retry().map(|(due, _)| due);
         let times = [
             self.deliveries.first_due().map(|(due, _)| due),
@@ -244,7 +244,7 @@ impl Scheduler {
     }
 
     /// When to read beyond the window. That is needed if suspects wait for a success, and no operation in the window can be attempted.
-    fn lookahead_due(&self) -> Option<Time> {
+    fn lookahead_due(&self) -> Option<MonotonicTime> {
         let is_needed = self.deliveries.first_awaiting_success().is_some()
             && self.window.is_full()
             && self.backlog.first_ready().is_none()

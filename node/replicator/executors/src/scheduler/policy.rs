@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use raftlog_delivery::DeliveryFailureKind;
-use raftlog_time::{Backoff, jitter};
+use raftlog_time::{ExponentialBackoff, jitter};
 
 /// How failed operations are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Policy {
 
     fn wait(&self, attempts: u64, random: f64) -> Duration {
         jitter(
-            Backoff::new(self.wait_first, self.wait_longest).after(attempts),
+            ExponentialBackoff::new(self.wait_first, self.wait_longest).after(attempts),
             random,
         )
     }

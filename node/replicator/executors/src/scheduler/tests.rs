@@ -13,7 +13,7 @@ use super::*;
 /// A scheduler, and an endpoint that answers its attempts in their order.
 struct Rig {
     scheduler: Scheduler,
-    now: Time,
+    now: MonotonicTime,
     log: Vec<LogOperation>,
     running: VecDeque<(AttemptId, Vec<u64>)>,
     executed: u64,
@@ -71,7 +71,7 @@ impl Rig {
         };
         let mut rig = Self {
             scheduler: Scheduler::new(config, limit, takeover),
-            now: Time(0),
+            now: MonotonicTime(0),
             log: (1..).zip(subjects.chars()).map(operation).collect(),
             running: VecDeque::new(),
             executed: 0,
@@ -165,7 +165,7 @@ fn by_default_a_failure_holds_up_all_subjects() {
         rig.answer(8, failing(&[2], DeliveryFailure::transient("500"))),
         "1 2 2 2 2 2 2 2"
     );
-    assert_eq!(rig.now, Time(6_300_000));
+    assert_eq!(rig.now, MonotonicTime(6_300_000));
     assert_eq!(rig.scheduler.status().failure.map(|it| it.attempts), Some(7));
     assert_eq!(rig.answer(9, works()), "2 3");
     assert_eq!(rig.scheduler.status(), Status::default());

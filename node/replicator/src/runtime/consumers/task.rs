@@ -13,7 +13,7 @@ use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ConsumersControl, ReplicatorProgress};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -75,14 +75,14 @@ impl Task {
         let commit = self.shared.history.commits();
         let mut erasures = self.shared.history.erasures();
         let mut timer = pin!(sleep_until(Instant::now()));
-        let mut deadline = Time::NEVER;
+        let mut deadline = MonotonicTime::NEVER;
         loop {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
                 Ok(()) = erasures.changed() => {}
                 Some(event) = events.recv() => self.take_event(event),
                 Some(result) = self.reading.join_next() => self.take_result(result),
-                () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
+                () = &mut timer, if deadline != MonotonicTime::NEVER => deadline = MonotonicTime::NEVER,
                 else => return,
             }
             while let Some(result) = self.reading.try_join_next() {
@@ -103,7 +103,7 @@ impl Task {
                 let _ = stopped.send(());
             }
             let next = self.core.deadline();
-            if next != deadline && next != Time::NEVER {
+            if next != deadline && next != MonotonicTime::NEVER {
                 timer.as_mut().reset(Instant::now() + (next - now));
             }
             deadline = next;

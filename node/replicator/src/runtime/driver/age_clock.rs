@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_application::{JUMP_WAIT_MAX, STEP_MAX};
 use raftlog_process::clock;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// Ticks with the time of the wall clock, without its brief jumps, which would drop history.
@@ -37,14 +37,14 @@ pub(super) async fn next_tick(ages: &mut Option<AgeClock>) -> u64 {
 
 /// The last reading of the wall clock that was trusted.
 struct TrustedTime {
-    read_at: Time,
+    read_at: MonotonicTime,
     since_1970: Duration,
     /// When the wall clock was first seen to differ.
-    jumped_at: Option<Time>,
+    jumped_at: Option<MonotonicTime>,
 }
 
 impl TrustedTime {
-    fn new(read_at: Time, since_1970: Duration) -> Self {
+    fn new(read_at: MonotonicTime, since_1970: Duration) -> Self {
         Self {
             read_at,
             since_1970,
@@ -53,7 +53,7 @@ impl TrustedTime {
     }
 
     /// The time since 1970, given both clocks.
-    fn read(&mut self, now: Time, wall: Duration) -> Duration {
+    fn read(&mut self, now: MonotonicTime, wall: Duration) -> Duration {
         let expected = self.since_1970.saturating_add(now - self.read_at);
         if wall.abs_diff(expected) > STEP_MAX && now - *self.jumped_at.get_or_insert(now) < JUMP_WAIT_MAX {
             return expected;

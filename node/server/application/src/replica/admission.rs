@@ -4,7 +4,7 @@
 use raftlog_planted::plant;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::{OperationIndex, RequestId};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::conditions::Searched;
 use super::repeats::FirstCopy;
@@ -36,7 +36,7 @@ enum Admission {
 
 impl Replica {
     /// Takes a client's request. Each proposal is answered once its entry is committed, or it is refused.
-    pub fn submit(&mut self, now: Time, request: Request) {
+    pub fn submit(&mut self, now: MonotonicTime, request: Request) {
         self.raft.expire(now);
         let is_plain = !request.needs_attributes && request.proposals.iter().all(Proposal::is_plain);
         if is_plain || !self.is_leader() {
@@ -51,7 +51,7 @@ impl Replica {
         }
     }
 
-    fn level_refusal(&self, now: Time, needed: FeatureLevel) -> Refusal {
+    fn level_refusal(&self, now: MonotonicTime, needed: FeatureLevel) -> Refusal {
         let holdback = self.feature_level_holdback(now).unwrap_or(Holdback::Raising);
         Refusal::FeatureUnavailable(needed, holdback)
     }
@@ -66,7 +66,7 @@ impl Replica {
 
     /// Decides all proposals of a request, with what the replicator has found about their conditions. `searched` is `None` if no lookup was
     /// needed, or if none has succeeded. A condition that needs one then cannot be decided, and its proposal is refused.
-    pub(super) fn decide(&mut self, now: Time, request: Request, searched: Option<&Searched>) {
+    pub(super) fn decide(&mut self, now: MonotonicTime, request: Request, searched: Option<&Searched>) {
         let time = self.next_time(now);
         let stream = request.stream;
         let mut has_final_refusal = false;
@@ -171,7 +171,7 @@ impl Replica {
     /// An `Err` is answered at once, whereas `Admission::RefuseForGood` may have to wait.
     fn admit(
         &self,
-        now: Time,
+        now: MonotonicTime,
         time: UnixMicros,
         proposal: &mut Proposal,
         searched: Option<&Searched>,
@@ -236,7 +236,7 @@ impl Replica {
     }
 
     /// Checks that disks, logs and memory have space for another entry.
-    pub(super) fn check_space(&self, now: Time) -> Result<(), Refusal> {
+    pub(super) fn check_space(&self, now: MonotonicTime) -> Result<(), Refusal> {
         match self.shortage(now) {
             Some(shortage) => Err(shortage.into()),
             None if self.memory_left() == 0 => Err(Refusal::Backpressure),
@@ -247,7 +247,7 @@ impl Replica {
     /// Looks for an earlier operation with the proposal's sequence; `None` if the sequence is new.
     fn find_sequence(
         &self,
-        now: Time,
+        now: MonotonicTime,
         stamp: &mut SessionStamp,
         operations: &Operations,
     ) -> Result<Option<Admission>, Refusal> {
@@ -265,7 +265,7 @@ impl Replica {
 
     /// The rejection for an unknown session. It has expired, unless a newer leader may have opened it and this leader
     /// has not noticed yet that it was deposed, which a lease rules out.
-    fn unknown_session_refusal(&self, now: Time, stamp: &SessionStamp) -> Refusal {
+    fn unknown_session_refusal(&self, now: MonotonicTime, stamp: &SessionStamp) -> Refusal {
         let opened = session::opened_in(&stamp.client_id);
         if opened.is_some_and(|term| term > self.term()) && !self.has_lease(now) {
             return Refusal::NotAppended("its session was opened by a newer leader or in another cluster");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use crate::entry::Payload;
@@ -23,7 +23,7 @@ impl Replica {
 
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space
     /// than operations of clients.
-    pub fn append_checkpoint(&mut self, now: Time, changes: &Arc<Changes>) -> bool {
+    pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<Changes>) -> bool {
         self.raft.expire(now);
         if self.checkpoints_in().is_none() || self.pause().is_some() || self.check_space(now).is_err() {
             return false;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use super::waiting::FinalRefusal;
@@ -78,7 +78,7 @@ impl Replica {
     }
 
     /// Takes a request on a leader. Subjects are evicted only here, so that the floor stands still while a request is decided.
-    pub(super) fn look_up_and_decide(&mut self, now: Time, request: Request) {
+    pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, request: Request) {
         let (hooks, log) = self.raft.application_mut();
         let table = &mut hooks.conditions.table;
         if table.is_none()
@@ -97,7 +97,7 @@ impl Replica {
 
     /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier
     /// term finds no request.
-    pub fn subjects_found(&mut self, now: Time, id: LookupId, found: Option<Found>) {
+    pub fn subjects_found(&mut self, now: MonotonicTime, id: LookupId, found: Option<Found>) {
         self.raft.expire(now);
         let Some(Lookup {
             request,
@@ -119,7 +119,13 @@ impl Replica {
     }
 
     /// Decides a request if its conditions can be decided, and otherwise begins another lookup. It has had `attempts` lookups.
-    fn continue_request(&mut self, now: Time, request: Request, searched: Option<&Searched>, attempts: u8) {
+    fn continue_request(
+        &mut self,
+        now: MonotonicTime,
+        request: Request,
+        searched: Option<&Searched>,
+        attempts: u8,
+    ) {
         let conditions = || request.proposals.iter().flat_map(|proposal| &proposal.conditions);
         let is_open =
             |condition: &Condition, searched| matches!(self.change(condition, searched), Change::Unknown);

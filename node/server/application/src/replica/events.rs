@@ -10,7 +10,7 @@ use raftlog_raft::log::Base;
 use raftlog_raft::membership::change::MembershipChange;
 use raftlog_raft::message::{Comparison, LogPosition};
 use raftlog_raft::{Installed, SnapshotConflict};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use crate::consensus::Message;
@@ -20,12 +20,12 @@ use crate::replicated_state::ReplicatedState;
 /// Time, messages and the disk.
 impl Replica {
     /// Handles all timeouts that are due.
-    pub fn tick(&mut self, now: Time) {
+    pub fn tick(&mut self, now: MonotonicTime) {
         self.raft.tick(now);
     }
 
     /// Handles a message from another member.
-    pub fn message(&mut self, now: Time, message: Message) {
+    pub fn message(&mut self, now: MonotonicTime, message: Message) {
         self.raft.message(now, message);
     }
 
@@ -35,22 +35,22 @@ impl Replica {
     }
 
     /// Takes a term that came with something other than a message.
-    pub fn observe_peer_term(&mut self, now: Time, term: Term) {
+    pub fn observe_peer_term(&mut self, now: MonotonicTime, term: Term) {
         self.raft.observe_peer_term(now, term);
     }
 
     /// Reports that all writes through that ticket are on disk.
-    pub fn persisted(&mut self, now: Time, ticket: Ticket) {
+    pub fn persisted(&mut self, now: MonotonicTime, ticket: Ticket) {
         self.raft.persisted(now, ticket);
     }
 
     /// Takes entries that were read from disk for a follower.
-    pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<Entry>) {
+    pub fn entries_read(&mut self, now: MonotonicTime, member: MemberId, entries: Vec<Entry>) {
         self.raft.entries_read(now, member, entries);
     }
 
     /// Takes a running hash that was read from disk for a comparison.
-    pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
+    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: Comparison, own: u64) {
         self.raft.hash_read(now, member, theirs, own);
     }
 }
@@ -58,32 +58,38 @@ impl Replica {
 /// Requests of clients and administrators, other than proposals.
 impl Replica {
     /// Requests the read index for a linearizable read.
-    pub fn read_index(&mut self, now: Time, id: RequestId) {
+    pub fn read_index(&mut self, now: MonotonicTime, id: RequestId) {
         self.raft.read_index(now, id);
     }
 
     /// Transfers leadership to that node, or to the best voter.
-    pub fn transfer_leadership(&mut self, now: Time, id: RequestId, node: Option<NodeNumber>) {
+    pub fn transfer_leadership(&mut self, now: MonotonicTime, id: RequestId, node: Option<NodeNumber>) {
         self.raft.transfer_leadership(now, id, node);
     }
 
     /// Begins the transfer that this leader has planned, if any.
-    pub fn begin_planned_transfer(&mut self, now: Time) {
+    pub fn begin_planned_transfer(&mut self, now: MonotonicTime) {
         self.raft.begin_planned_transfer(now);
     }
 
     /// Starts a membership change.
-    pub fn change_membership(&mut self, now: Time, change: &MembershipChange) {
+    pub fn change_membership(&mut self, now: MonotonicTime, change: &MembershipChange) {
         self.raft.change_membership(now, change);
     }
 
     /// Lists a member at the addresses to which it has moved.
-    pub fn change_addresses(&mut self, now: Time, id: MemberId, peer_address: &str, client_address: &str) {
+    pub fn change_addresses(
+        &mut self,
+        now: MonotonicTime,
+        id: MemberId,
+        peer_address: &str,
+        client_address: &str,
+    ) {
         self.raft.change_addresses(now, id, peer_address, client_address);
     }
 
     /// Raises the feature level as soon as all members support a higher level.
-    pub fn end_feature_level_delay(&mut self, now: Time) {
+    pub fn end_feature_level_delay(&mut self, now: MonotonicTime) {
         self.raft.end_feature_level_delay(now);
     }
 }
@@ -106,14 +112,14 @@ impl Replica {
     }
 
     /// Truncates the entries that contradict a received snapshot, before that is saved.
-    pub fn prepare_snapshot(&mut self, now: Time, position: LogPosition) -> Option<Ticket> {
+    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<Ticket> {
         self.raft.prepare_snapshot(now, position)
     }
 
     /// Continues from a leader's snapshot that is on disk.
     pub fn snapshot_installed(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         position: LogPosition,
         replicated_state: ReplicatedState,
     ) -> Result<Installed, SnapshotConflict> {
@@ -129,17 +135,17 @@ impl Replica {
     }
 
     /// Reports whether the disk is full.
-    pub fn set_disk_full(&mut self, now: Time, full: bool) {
+    pub fn set_disk_full(&mut self, now: MonotonicTime, full: bool) {
         self.raft.set_disk_full(now, full);
     }
 
     /// Reports whether the log has reached its limit and cannot be compacted.
-    pub fn set_log_full(&mut self, now: Time, full: bool) {
+    pub fn set_log_full(&mut self, now: MonotonicTime, full: bool) {
         self.raft.set_log_full(now, full);
     }
 
     /// Reports the highest feature level that the replicator supports.
-    pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
+    pub fn set_replicator_level(&mut self, now: MonotonicTime, level: Option<FeatureLevel>) {
         self.raft.set_replicator_level(now, level);
     }
 
@@ -154,17 +160,17 @@ impl Replica {
     }
 
     /// Reports since when the replicator cannot execute operations.
-    pub fn set_execution_failure(&mut self, since: Option<Time>) {
+    pub fn set_execution_failure(&mut self, since: Option<MonotonicTime>) {
         self.raft.set_execution_failure(since);
     }
 
     /// Reports whether the failure of execution is known to be this member's own.
-    pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
+    pub fn set_unfit_to_lead(&mut self, now: MonotonicTime, is_unfit: bool) {
         self.raft.set_unfit_to_lead(now, is_unfit);
     }
 
     /// Reports that clients need the leader's replicator, and that the own one will not serve them soon.
-    pub fn hand_over_for_replicator(&mut self, now: Time) {
+    pub fn hand_over_for_replicator(&mut self, now: MonotonicTime) {
         self.raft.hand_over_for_replicator(now);
     }
 

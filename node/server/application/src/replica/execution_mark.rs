@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use crate::entry::Payload;
@@ -31,7 +31,7 @@ impl Replica {
 
     /// Appends a mark after the leader's replicator has executed through that committed operation. Only one mark is
     /// uncommitted at a time. Returns whether a mark was appended; without progress, none is.
-    pub fn mark_execution(&mut self, now: Time, through: OperationIndex) -> bool {
+    pub fn mark_execution(&mut self, now: MonotonicTime, through: OperationIndex) -> bool {
         self.raft.expire(now);
         let committed = self.log().committed_operations();
         let is_new = self.execution_mark() < through && through <= committed;
@@ -47,7 +47,7 @@ impl Replica {
     /// Like [`Replica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
     /// replicated set, a mark is appended even without progress. Returns whether the log has the set now, committed or not. So the result
     /// may be true although nothing was appended.
-    pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
+    pub fn mark_parking(&mut self, now: MonotonicTime, through: OperationIndex, set: &ParkedSet) -> bool {
         self.raft.expire(now);
         let state = self.state();
         let committed = self.log().committed_operations();

@@ -21,7 +21,7 @@ use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_raft::log::State as _;
 use raftlog_raft::{Application, Config, Raft};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 use crate::clock::Clocks;
@@ -91,7 +91,7 @@ impl Application for Hooks {
 
     fn received(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         message: &Message,
         term: Term,
         leader: Option<MemberId>,
@@ -108,7 +108,7 @@ impl Application for Hooks {
         );
     }
 
-    fn attachment(&mut self, now: Time, state: &LogState) -> Option<WallClock> {
+    fn attachment(&mut self, now: MonotonicTime, state: &LogState) -> Option<WallClock> {
         self.clocks.observe_log(now, state.replicated().time);
         self.clocks.report(now)
     }
@@ -116,7 +116,13 @@ impl Application for Hooks {
 
 impl Replica {
     /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
-    pub fn new(config: Config, hard_state: HardState, log: Log, random: ChaCha8Rng, now: Time) -> Self {
+    pub fn new(
+        config: Config,
+        hard_state: HardState,
+        log: Log,
+        random: ChaCha8Rng,
+        now: MonotonicTime,
+    ) -> Self {
         Self {
             raft: Raft::new(config, Hooks::default(), hard_state, log, random, now),
             streams: BTreeMap::new(),
@@ -133,13 +139,13 @@ impl Replica {
     }
 
     /// [`Raft::flush`], after a check of the proposals that wait.
-    pub fn flush(&mut self, now: Time) -> Vec<Effect> {
+    pub fn flush(&mut self, now: MonotonicTime) -> Vec<Effect> {
         self.application().waiting.assert_invariants(self.log());
         self.raft.flush(now)
     }
 
     /// Reports this member's wall clock. The runtime repeats that often, as the clock may be set.
-    pub fn set_wall_clock(&mut self, now: Time, wall_clock: UnixMicros) {
+    pub fn set_wall_clock(&mut self, now: MonotonicTime, wall_clock: UnixMicros) {
         let id = self.id();
         let term = self.term();
         let is_leader = self.is_leader();
@@ -160,7 +166,7 @@ impl Replica {
 
     /// How far the time of this leader's next operation is ahead of the wall clocks of its quorum, in microseconds. `None` on other
     /// members, and while operations have no time.
-    pub fn log_time_offset(&self, now: Time) -> Option<i64> {
+    pub fn log_time_offset(&self, now: MonotonicTime) -> Option<i64> {
         self.gives_time()
             .then(|| self.application().clocks.offset_of_log(now, self.term()))?
     }
@@ -170,7 +176,7 @@ impl Replica {
     }
 
     /// The time for the next submission; 0 unless this member leads and operations have a time.
-    pub fn next_time(&mut self, now: Time) -> UnixMicros {
+    pub fn next_time(&mut self, now: MonotonicTime) -> UnixMicros {
         if !self.gives_time() {
             return UnixMicros::default();
         }

@@ -2,7 +2,7 @@
 
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use crate::attributes::Submitter;
@@ -18,7 +18,7 @@ impl Replica {
 
     /// Appends outputs if the log has exactly `after` outputs so far and this leader need not wait. `after` counts outputs, and is no
     /// operation index. Returns whether they were appended. Outputs get no more space than operations of clients.
-    pub fn append_outputs(&mut self, now: Time, after: u64, outputs: &Operations) -> bool {
+    pub fn append_outputs(&mut self, now: MonotonicTime, after: u64, outputs: &Operations) -> bool {
         self.raft.expire(now);
         if self.appends_outputs_after() != Some(after)
             || self.pause().is_some()

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Replica;
 use super::waiting::FinalRefusal;
@@ -128,7 +128,7 @@ impl Replica {
     /// Compares a proposal with the submission that has used its key. Its stream does not wait, because neither outcome ends a stream.
     pub(super) fn compare_with_key_use(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         proposal: Proposal,
         stream: Option<StreamId>,
         used: KeyUse,
@@ -174,7 +174,7 @@ impl Replica {
 
     /// Takes the entry that was read from disk for [`ClientEffect::ReadFirstCopy`]; `None` if the log has been
     /// compacted meanwhile.
-    pub fn first_copy_read(&mut self, now: Time, id: RequestId, entry: Option<&Entry>) {
+    pub fn first_copy_read(&mut self, now: MonotonicTime, id: RequestId, entry: Option<&Entry>) {
         self.raft.expire(now);
         let Some((repeat, operations)) = self.repeats.on_disk.remove(&id) else {
             return;
@@ -192,7 +192,7 @@ impl Replica {
     }
 
     /// Takes the replicator's answer to [`ClientEffect::HashFirstCopy`]; `None` if it does not have the operation, or does not answer.
-    pub fn first_copy_hashed(&mut self, now: Time, id: RequestId, hash: Option<u64>) {
+    pub fn first_copy_hashed(&mut self, now: MonotonicTime, id: RequestId, hash: Option<u64>) {
         self.raft.expire(now);
         if let Some((repeat, own)) = self.repeats.compacted.remove(&id) {
             self.answer_repeat(now, id, &repeat, hash.map(|hash| own.contains(&hash)));
@@ -201,7 +201,7 @@ impl Replica {
 
     /// Answers a repetition after the comparison, and continues its stream. `is_same` is `None` if the first copy, which is then committed,
     /// cannot be read any more.
-    fn answer_repeat(&mut self, now: Time, id: RequestId, repeat: &Repeat, is_same: Option<bool>) {
+    fn answer_repeat(&mut self, now: MonotonicTime, id: RequestId, repeat: &Repeat, is_same: Option<bool>) {
         let Repeat {
             term,
             stream,

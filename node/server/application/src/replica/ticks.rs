@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Replica;
 use crate::attributes::{Envelope, Submitter};
@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Ticks {
     /// No tick is appended before this time.
-    not_before: Time,
+    not_before: MonotonicTime,
     /// Ticks that this member has appended since its start.
     appended: u64,
 }
@@ -33,7 +33,7 @@ pub enum Wake {
     /// A tick was appended.
     Appended,
     /// Ask again at this time, or when anything has changed.
-    Later(Time),
+    Later(MonotonicTime),
 }
 
 impl Replica {
@@ -41,7 +41,12 @@ impl Replica {
     ///
     /// A tick gives the log a time at or after the deadline. So the next tick needs a later deadline, or a state machine that has applied
     /// the whole log, and one that is stuck or behind causes no further ticks.
-    pub fn wake_state_machine(&mut self, now: Time, wake_at: UnixMicros, applied: OperationIndex) -> Wake {
+    pub fn wake_state_machine(
+        &mut self,
+        now: MonotonicTime,
+        wake_at: UnixMicros,
+        applied: OperationIndex,
+    ) -> Wake {
         self.raft.expire(now);
         let state = self.state();
         // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
@@ -51,7 +56,7 @@ impl Replica {
         // Ticks get no more space than operations of clients, or they could fill a log without bound.
         let may_append = self.gives_time() && self.pause().is_none() && self.check_space(now).is_ok();
         if is_on_its_way || !may_append {
-            return Wake::Later(Time::NEVER);
+            return Wake::Later(MonotonicTime::NEVER);
         }
         let time = self.next_time(now);
         let due = (now + (wake_at - time).min(WAIT_MAX)).max(self.ticks.not_before);

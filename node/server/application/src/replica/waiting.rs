@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::NO_ROUND;
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Replica;
 use crate::consensus::{Effect, Log};
@@ -148,7 +148,7 @@ impl Replica {
     }
 
     /// Answers with a final refusal once that is certain, as the top of this file describes.
-    pub(super) fn refuse_for_good(&mut self, now: Time, id: RequestId, refused: FinalRefusal) {
+    pub(super) fn refuse_for_good(&mut self, now: MonotonicTime, id: RequestId, refused: FinalRefusal) {
         let has_lease = self.has_lease(now);
         let is_certain = has_lease && refused.rests_on <= self.log().committed_operations();
         plant!(self.config().planted, RefusalUnconfirmed, let is_certain = true);

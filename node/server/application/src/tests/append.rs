@@ -48,7 +48,7 @@ impl Cluster {
     fn at_level_3(change: impl Fn(&mut Config)) -> (Self, u64) {
         let mut cluster = Self::with(3, change).with_replicators();
         for raft in cluster.members.values_mut() {
-            raft.set_wall_clock(Time(0), UnixMicros(1 << 50));
+            raft.set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));
         }
         let leader = cluster.elect();
         (cluster, leader)

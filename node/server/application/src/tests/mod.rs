@@ -19,7 +19,7 @@ use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
 use raftlog_raft::{Config, RoleName};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use crate::Replica;
@@ -38,7 +38,13 @@ struct Asked {
     hashes: Vec<(RequestId, u64)>,
 }
 
-fn new_replica(config: Config, hard_state: HardState, log: Log, random: ChaCha8Rng, now: Time) -> Replica {
+fn new_replica(
+    config: Config,
+    hard_state: HardState,
+    log: Log,
+    random: ChaCha8Rng,
+    now: MonotonicTime,
+) -> Replica {
     Replica::new(config, hard_state, log, random, now)
 }
 

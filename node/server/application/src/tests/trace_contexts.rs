@@ -62,7 +62,9 @@ fn cluster_with(first: Proposal, level: FeatureLevel, place: Place) -> Cluster {
             config.recent_bytes_max = 0;
         }
     });
-    cluster.raft(1).set_wall_clock(Time(0), UnixMicros(1 << 50));
+    cluster
+        .raft(1)
+        .set_wall_clock(MonotonicTime(0), UnixMicros(1 << 50));
     cluster.connect_replicator(1, Some(level));
     cluster.elect();
     cluster.run(5 * SECOND);

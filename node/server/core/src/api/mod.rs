@@ -14,7 +14,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::notice::Notice;
 
@@ -199,7 +199,7 @@ pub struct Query {
     /// The answer may lack committed operations that this node's replicator has not executed.
     pub allow_stale: bool,
     /// The query times out at this time.
-    pub until: Time,
+    pub until: MonotonicTime,
 }
 
 /// The state of a peer, for a node that forms or joins a cluster.

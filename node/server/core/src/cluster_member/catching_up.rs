@@ -11,7 +11,7 @@ use std::time::Duration;
 use raftlog_application::Replica;
 use raftlog_raft::Progress;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::snapshot::sender::{Sending, SnapshotSender};
 
@@ -27,7 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct CatchingUp {
     members: BTreeMap<MemberId, Need>,
-    next_check: Time,
+    next_check: MonotonicTime,
     /// The log would be compacted up to this entry if no member needed it.
     held_back: Option<LogIndex>,
 }
@@ -37,7 +37,7 @@ pub(super) struct CatchingUp {
 struct Need {
     reached: Reached,
     /// The time since which the member has come no further.
-    since: Time,
+    since: MonotonicTime,
     /// Whether the log is kept for it.
     is_kept: bool,
 }
@@ -69,14 +69,14 @@ enum Seen {
 
 impl CatchingUp {
     /// Checks the progress of all members if that is due.
-    pub(super) fn check(&mut self, now: Time, raft: &Replica, sender: &mut SnapshotSender) {
+    pub(super) fn check(&mut self, now: MonotonicTime, raft: &Replica, sender: &mut SnapshotSender) {
         if now >= self.next_check {
             sender.end_unrequested(now, absent_max(raft));
             self.check_now(now, raft, sender);
         }
     }
 
-    pub(super) fn check_now(&mut self, now: Time, raft: &Replica, sender: &SnapshotSender) {
+    pub(super) fn check_now(&mut self, now: MonotonicTime, raft: &Replica, sender: &SnapshotSender) {
         self.next_check = now + CHECK_INTERVAL;
         let base = raft.log().base().position.index;
         let mut members = BTreeMap::new();
@@ -143,7 +143,13 @@ fn absent_max(raft: &Replica) -> Duration {
     ABSENT_MAX.max(raft.config().election_timeout_max * ABSENT_TIMEOUTS_MAX)
 }
 
-fn seen(now: Time, raft: &Replica, id: MemberId, progress: &Progress, sending: Option<Sending>) -> Seen {
+fn seen(
+    now: MonotonicTime,
+    raft: &Replica,
+    id: MemberId,
+    progress: &Progress,
+    sending: Option<Sending>,
+) -> Seen {
     match sending {
         _ if raft.sends_history_to(id) => Seen::Nothing,
         Some(Sending::Refused) => Seen::Nothing,

@@ -17,7 +17,7 @@ use raftlog_application::table::{CHANGES_BYTES_MAX, Changes};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{CheckpointCounts, Output, ToReplicator};
 
@@ -56,9 +56,9 @@ struct Epoch {
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
     /// When the replicator was last sent the time of the log, which also permits it to store leases.
-    time_sent_at: Option<Time>,
+    time_sent_at: Option<MonotonicTime>,
     /// When to look for consumers with a delay again.
-    next_look: Time,
+    next_look: MonotonicTime,
     /// A consumer had a delay at the last look.
     has_delays: bool,
 }
@@ -96,7 +96,7 @@ pub(super) fn stores_leases(raft: &Replica) -> bool {
 }
 
 impl Epoch {
-    fn send_time_if_due(&mut self, now: Time, raft: &mut Replica, outputs: &mut Vec<Output>) {
+    fn send_time_if_due(&mut self, now: MonotonicTime, raft: &mut Replica, outputs: &mut Vec<Output>) {
         let mut is_due = self
             .time_sent_at
             .is_none_or(|sent_at| has_consumers(raft) && now >= sent_at + LOG_TIME_INTERVAL);
@@ -120,10 +120,10 @@ impl Epochs {
     }
 
     /// When the next report of the time is needed for a delay.
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> MonotonicTime {
         match &self.state {
             State::Begun(epoch) if epoch.has_delays => epoch.next_look,
-            _ => Time::NEVER,
+            _ => MonotonicTime::NEVER,
         }
     }
 
@@ -246,7 +246,7 @@ impl Epochs {
     /// whether a checkpoint was appended.
     pub(super) fn poll(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         raft: &mut Replica,
         has_space: bool,
         outputs: &mut Vec<Output>,
@@ -287,7 +287,7 @@ impl Epochs {
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
-    fn load(&mut self, now: Time, raft: &mut Replica, outputs: &mut Vec<Output>) {
+    fn load(&mut self, now: MonotonicTime, raft: &mut Replica, outputs: &mut Vec<Output>) {
         let after = match &self.state {
             State::Ended => "",
             State::Loading(_, after) => after,

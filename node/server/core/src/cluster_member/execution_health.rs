@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_application::Replica;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::ReplicatorProgress;
 use crate::feed::Feed;
@@ -19,10 +19,10 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(30);
 /// The health of execution, as far as it depends on earlier reports.
 #[derive(Debug, Default)]
 pub(super) struct ExecutionHealth {
-    started: Option<Time>,
+    started: Option<MonotonicTime>,
     /// The executor has worked since the node started.
     has_worked: bool,
-    fails_since: Option<Time>,
+    fails_since: Option<MonotonicTime>,
     /// Set while operations wait for the executor.
     standstill: Option<Standstill>,
     /// The execution mark at which this replicator failed when its node last led. It is set only if just the leader's replicator executes.
@@ -37,7 +37,7 @@ struct Standstill {
     executed: OperationIndex,
     /// The number of completed operations. Other subjects may go on while one holds the executed index back.
     completed: u64,
-    since: Time,
+    since: MonotonicTime,
 }
 
 /// The replicator as the node knows it.
@@ -61,7 +61,7 @@ struct ForAll {
 
 impl ExecutionHealth {
     /// Since when the replicator cannot execute; `None` while it can. The time is in the future while the replicator may still be starting.
-    fn update(&mut self, now: Time, reports: Reports<'_>) -> Option<Time> {
+    fn update(&mut self, now: MonotonicTime, reports: Reports<'_>) -> Option<MonotonicTime> {
         let started = *self.started.get_or_insert(now);
         let fails = self.fails(now, reports);
         self.has_worked |= !fails && reports.executor.is_some();
@@ -74,7 +74,7 @@ impl ExecutionHealth {
         self.fails_since
     }
 
-    fn fails(&mut self, now: Time, reports: Reports<'_>) -> bool {
+    fn fails(&mut self, now: MonotonicTime, reports: Reports<'_>) -> bool {
         let is_broken =
             |executor: &ExecutorStatus| !executor.connected || executor.stopped || executor.failure.is_some();
         let is_broken = !reports.connected || reports.executor.is_some_and(is_broken);
@@ -91,7 +91,7 @@ impl ExecutionHealth {
         }
     }
 
-    fn stands_still(&mut self, now: Time, reports: Reports<'_>) -> bool {
+    fn stands_still(&mut self, now: MonotonicTime, reports: Reports<'_>) -> bool {
         let executed = reports.progress.executed_index;
         let waits = reports.connected && executed < reports.progress.commit_index;
         let completed = reports
@@ -110,7 +110,12 @@ impl ExecutionHealth {
     }
 
     /// Since when the replicator cannot execute; `None` while it can.
-    pub(super) fn observe(&mut self, now: Time, feed: &Feed, raft: &Replica) -> Option<Time> {
+    pub(super) fn observe(
+        &mut self,
+        now: MonotonicTime,
+        feed: &Feed,
+        raft: &Replica,
+    ) -> Option<MonotonicTime> {
         let leading_term = feed.reported_progress().leading_term;
         let for_all = || ForAll {
             executes: leading_term.is_some() && raft.executes_in() == leading_term,
@@ -173,10 +178,10 @@ mod tests {
             executor: None,
             ..works
         };
-        let start = Time(0);
+        let start = MonotonicTime(0);
         let after = |seconds: u32| start + SECOND * seconds;
         // The reports at consecutive seconds, and since when the last of them says that the replicator fails.
-        let cases: [(&str, &[Reports<'_>], Option<Time>); 7] = [
+        let cases: [(&str, &[Reports<'_>], Option<MonotonicTime>); 7] = [
             ("works", &[works, works], None),
             ("fails", &[works, fails, fails], Some(after(1))),
             ("is away", &[works, works, away], Some(after(2))),
@@ -199,7 +204,7 @@ mod tests {
     fn executor_that_completes_nothing_counts_as_failing() {
         let status = status(true);
         let mut health = ExecutionHealth::default();
-        let mut now = Time(0);
+        let mut now = MonotonicTime(0);
         let mut fails = |executed, committed, seconds: u32| {
             now = now + SECOND * seconds;
             health
@@ -221,7 +226,7 @@ mod tests {
         let works = status(true);
         let fails = status(false);
         let mut health = ExecutionHealth::default();
-        let mut now = Time(0);
+        let mut now = MonotonicTime(0);
         let mut fails_with = |executor, executes, mark| {
             now = now + SECOND * 60;
             let for_all = Some(ForAll { executes, mark });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_application::Replica;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::replicator::ReplicatorLink;
 use super::view;
@@ -26,11 +26,12 @@ impl ReplicatorLink {
         (is_new && !raft.is_marking_execution()).then_some(through)
     }
 
-    pub(super) fn mark_deadline(&self, raft: &Replica) -> Time {
-        self.unmarked(raft).map_or(Time::NEVER, |_| self.mark_due(raft))
+    pub(super) fn mark_deadline(&self, raft: &Replica) -> MonotonicTime {
+        self.unmarked(raft)
+            .map_or(MonotonicTime::NEVER, |_| self.mark_due(raft))
     }
 
-    fn mark_due(&self, raft: &Replica) -> Time {
+    fn mark_due(&self, raft: &Replica) -> MonotonicTime {
         if raft.writes_into_reserves() && self.feed.unrecorded_parking(raft.log()).is_none() {
             self.next_mark + FULL_DISK_MARK_DELAY
         } else {
@@ -39,12 +40,12 @@ impl ReplicatorLink {
     }
 
     /// Appends a mark if the interval has passed. Returns whether it did.
-    pub(super) fn poll_mark(&mut self, now: Time, raft: &mut Replica) -> bool {
+    pub(super) fn poll_mark(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
         now >= self.mark_due(raft) && self.mark_execution(now, raft)
     }
 
     /// Appends a mark now, if there is anything to record. Returns whether it did.
-    pub(super) fn mark_execution(&mut self, now: Time, raft: &mut Replica) -> bool {
+    pub(super) fn mark_execution(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
         let Some(through) = self.unmarked(raft) else {
             return false;
         };

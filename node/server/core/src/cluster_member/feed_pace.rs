@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 /// Minimum time between reports, unless clients wait for them.
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -19,15 +19,15 @@ const IDLE_DELAYS_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct FeedPace {
     /// No report is due before this time.
-    next: Time,
+    next: MonotonicTime,
     /// Whether a report waits for that time.
     is_delaying: bool,
     /// Until this time, a client is taken to wait for executions, and no report is delayed.
-    awaited_until: Time,
+    awaited_until: MonotonicTime,
     /// The last commit index.
     committed: OperationIndex,
     /// When that was reached.
-    committed_at: Time,
+    committed_at: MonotonicTime,
     /// Number of delays in a row whose second half had no commit.
     idle_delays: u32,
 }
@@ -35,13 +35,13 @@ pub(super) struct FeedPace {
 impl FeedPace {
     /// A client waits for the execution of an operation or for its result, and is likely to do so again. Queries do not call this: they
     /// prevent a delay only while they wait.
-    pub(super) fn awaited(&mut self, now: Time) {
+    pub(super) fn awaited(&mut self, now: MonotonicTime) {
         self.awaited_until = now + AWAITED_FOR;
     }
 
     /// Whether the pace allows a report to be delayed now. `poll_feed` still reports at once if a query or another read waits for the
     /// commit, or if a watch or the next outputs wait for it and the load is not high.
-    pub(super) fn may_wait(&self, now: Time) -> bool {
+    pub(super) fn may_wait(&self, now: MonotonicTime) -> bool {
         (self.awaited_until..self.next).contains(&now)
     }
 
@@ -50,12 +50,16 @@ impl FeedPace {
     }
 
     /// When a delayed report is due.
-    pub(super) fn deadline(&self) -> Time {
-        if self.is_delaying { self.next } else { Time::NEVER }
+    pub(super) fn deadline(&self) -> MonotonicTime {
+        if self.is_delaying {
+            self.next
+        } else {
+            MonotonicTime::NEVER
+        }
     }
 
     /// Takes the commit index, and whether its report is delayed.
-    pub(super) fn observe(&mut self, now: Time, commit: OperationIndex, is_delayed: bool) {
+    pub(super) fn observe(&mut self, now: MonotonicTime, commit: OperationIndex, is_delayed: bool) {
         if commit > self.committed {
             self.committed = commit;
             self.committed_at = now;
@@ -73,7 +77,7 @@ impl FeedPace {
     }
 
     /// All commits were reported.
-    pub(super) fn reported(&mut self, now: Time) {
+    pub(super) fn reported(&mut self, now: MonotonicTime) {
         self.next = now + INTERVAL;
     }
 }
@@ -87,7 +91,7 @@ mod tests {
         let mut commit = 0;
         let mut reported = 0;
         let mut reports = 0;
-        for now in (0..500).map(|millis| Time(millis * 1_000)) {
+        for now in (0..500).map(|millis| MonotonicTime(millis * 1_000)) {
             commit += u64::from(!waits_for_reports || reported == commit);
             let is_delayed = pace.may_wait(now);
             pace.observe(now, OperationIndex(commit), is_delayed);
@@ -109,7 +113,7 @@ mod tests {
             "three reports are delayed"
         );
         let mut awaited = FeedPace::default();
-        awaited.awaited(Time(0));
+        awaited.awaited(MonotonicTime(0));
         assert_eq!(reports(awaited, false), 500);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftlog_raft::effect::TransferRefusal;
 use raftlog_raft::ids::{NodeNumber, RequestId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use super::epochs::{has_consumers, stores_leases};
@@ -27,7 +27,7 @@ const REPLICATOR_WAIT_MAX: Duration = Duration::from_secs(3);
 pub(super) struct Handover {
     /// `None` if only consensus wants the transfer.
     request: Option<TransferRequest>,
-    pub(super) until: Time,
+    pub(super) until: MonotonicTime,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -39,7 +39,7 @@ struct TransferRequest {
 impl ClusterMember {
     pub(crate) fn transfer_leadership(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: RequestId,
         target: Option<NodeNumber>,
         outputs: &mut Vec<Output>,
@@ -64,12 +64,12 @@ impl ClusterMember {
     }
 
     /// Tells consensus what the consumers need: a handover before each transfer, and a leader that has its replicator.
-    pub(super) fn report_consumers(&mut self, now: Time) {
+    pub(super) fn report_consumers(&mut self, now: MonotonicTime) {
         let link = &mut self.replicator;
         link.given_up_at = if link.epochs.replicator_stops() {
             now
         } else if link.feed.is_fed() {
-            Time::NEVER
+            MonotonicTime::NEVER
         } else {
             link.given_up_at.min(now + REPLICATOR_WAIT_MAX)
         };
@@ -83,7 +83,7 @@ impl ClusterMember {
 
     /// Begins the handover for a transfer that consensus has planned, and the transfer that has waited, if it is due. Returns whether a
     /// transfer was due.
-    pub(super) fn poll_handover(&mut self, now: Time, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_handover(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) -> bool {
         if self.handover.is_none() && self.raft.has_planned_transfer() {
             self.begin_handover(now, None, outputs);
         }
@@ -99,7 +99,12 @@ impl ClusterMember {
         true
     }
 
-    fn begin_handover(&mut self, now: Time, request: Option<TransferRequest>, outputs: &mut Vec<Output>) {
+    fn begin_handover(
+        &mut self,
+        now: MonotonicTime,
+        request: Option<TransferRequest>,
+        outputs: &mut Vec<Output>,
+    ) {
         self.replicator.epochs.hand_over(&self.raft, outputs);
         let wait = if stores_leases(&self.raft) {
             HANDOVER_WAIT_MAX

@@ -3,7 +3,7 @@
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::LogIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use crate::api::HistoryState;
@@ -63,7 +63,7 @@ impl ClusterMember {
     }
 
     /// Tells consensus whether the disk is full. The replicator's disk counts too, if the replicator can drop nothing to free space.
-    pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
+    pub(super) fn report_disk_space(&mut self, now: MonotonicTime, store: &Store) {
         let is_full = store.wal.is_full_disk()
             || store.is_at_headroom()
             || self.replicator.feed.has_no_space_for_history();

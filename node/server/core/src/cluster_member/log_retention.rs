@@ -9,7 +9,7 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use super::log_io::{ReadPurpose, ReadRange};
@@ -36,7 +36,7 @@ pub(super) struct LogRetention {
     pub(super) size: LogSize,
     pub(super) snapshot_check: SnapshotCheck,
     /// The end of [`REPLICATOR_GRACE`]; `None` until the log is first looked at.
-    grace_ends: Option<Time>,
+    grace_ends: Option<MonotonicTime>,
     is_volume_nearly_full: bool,
 }
 
@@ -118,7 +118,7 @@ impl ClusterMember {
     }
 
     /// Compacts the log if it can, and keeps the limit on its size.
-    pub(super) fn retain_log(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
+    pub(super) fn retain_log(&mut self, now: MonotonicTime, store: &mut Store, outputs: &mut Vec<Output>) {
         self.log_retention.size.set_overhead(store.wal.bytes_besides());
         if let Some(base) = self
             .log_retention
@@ -135,7 +135,7 @@ impl ClusterMember {
         self.limit_log(now, outputs);
     }
 
-    fn compact(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
+    fn compact(&mut self, now: MonotonicTime, store: &mut Store, outputs: &mut Vec<Output>) {
         self.catching_up.hold_back(None);
         let base = self.raft.log().base().position.index;
         let to_erase = self.entry_to_erase(store).filter(|entry| base < *entry);
@@ -191,7 +191,7 @@ impl ClusterMember {
     /// anew, unless they are already known to need an entry at or before `target`, up to which the log is to be compacted. Nothing is kept
     /// for them while the log of any member is full: that member needs a snapshot, and gets one only of entries that this leader has
     /// compacted.
-    fn needed_by_members(&mut self, now: Time, target: LogIndex) -> Option<LogIndex> {
+    fn needed_by_members(&mut self, now: MonotonicTime, target: LogIndex) -> Option<LogIndex> {
         if self
             .catching_up
             .needed_after()
@@ -228,7 +228,7 @@ impl ClusterMember {
     /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
     ///
     /// A replicator that must execute every operation would skip some. Its log fills up instead, and the leader then refuses submissions.
-    fn request_leaders_snapshot(&mut self, now: Time, store: &Store) {
+    fn request_leaders_snapshot(&mut self, now: MonotonicTime, store: &Store) {
         let newest = store
             .snapshots
             .newest()
@@ -257,7 +257,7 @@ impl ClusterMember {
     }
 
     /// Refuses submissions while the log has reached its limit and the replicator has to execute more before it can be compacted.
-    fn limit_log(&mut self, now: Time, outputs: &mut Vec<Output>) {
+    fn limit_log(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) {
         let is_full = self.log_retention.is_full() && can_be_compacted(self.raft.log());
         if is_full == self.raft.log_full() {
             return;

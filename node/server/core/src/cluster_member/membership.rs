@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftlog_application::Replica;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::Configuration;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::removal::{LoggedVersions, Removal};
 
@@ -54,7 +54,7 @@ impl Membership {
     }
 
     /// The version to record in the identity file, if it has to change. [`NOT_REMOVED`](super::NOT_REMOVED) clears it.
-    pub(super) fn removal_to_store(&mut self, now: Time, raft: &Replica) -> Option<LogIndex> {
+    pub(super) fn removal_to_store(&mut self, now: MonotonicTime, raft: &Replica) -> Option<LogIndex> {
         if self.removal.is_empty() {
             return None;
         }

@@ -35,7 +35,7 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_raft::membership::Configuration;
 use raftlog_storage::WalEvent;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::api::{HistoryState, Output, Query};
 use super::feed::{HistoryView, View};
@@ -74,7 +74,7 @@ pub(super) struct ClusterMember {
     /// The node is removing the data of the erasures up to this index.
     erasing: Option<OperationIndex>,
     /// When writes to a full disk are tried again.
-    retry_full_disk: Time,
+    retry_full_disk: MonotonicTime,
 }
 
 /// The initial state of a member, besides its consensus core.
@@ -123,7 +123,7 @@ impl ClusterMember {
             queries: Queries::default(),
             history: HistoryState::NotKept,
             erasing: None,
-            retry_full_disk: Time::NEVER,
+            retry_full_disk: MonotonicTime::NEVER,
             raft,
         }
     }
@@ -151,7 +151,7 @@ impl ClusterMember {
     }
 
     /// The removal to record in the identity file, if that has to change. [`NOT_REMOVED`] clears it.
-    pub(super) fn removal_to_store(&mut self, now: Time) -> Option<LogIndex> {
+    pub(super) fn removal_to_store(&mut self, now: MonotonicTime) -> Option<LogIndex> {
         self.membership.removal_to_store(now, &self.raft)
     }
 
@@ -160,7 +160,7 @@ impl ClusterMember {
     }
 
     /// The disk had no space for the identity file.
-    pub(super) fn removal_not_stored(&mut self, now: Time) {
+    pub(super) fn removal_not_stored(&mut self, now: MonotonicTime) {
         self.membership.removal.write_failed(now);
     }
 
@@ -169,20 +169,23 @@ impl ClusterMember {
         self.membership.removed_by(&self.raft)
     }
 
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> MonotonicTime {
         self.raft
             .deadline()
             .min(self.retry_full_disk)
             .min(self.snapshot_builder.deadline())
             .min(self.replicator.deadline(&self.raft))
-            .min(self.handover.map_or(Time::NEVER, |handover| handover.until))
+            .min(
+                self.handover
+                    .map_or(MonotonicTime::NEVER, |handover| handover.until),
+            )
             .min(self.queries.deadline())
     }
 
     /// Performs the work that is due by now. Returns the event of the log that a retry caused, if any.
     pub(super) fn tick(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> Option<WalEvent<Entry>> {
@@ -198,7 +201,7 @@ impl ClusterMember {
         event
     }
 
-    pub(super) fn query(&mut self, now: Time, query: Query, outputs: &mut Vec<Output>) {
+    pub(super) fn query(&mut self, now: MonotonicTime, query: Query, outputs: &mut Vec<Output>) {
         let id = query.id;
         let allow_stale = query.allow_stale;
         match self.queries.begin(query) {
@@ -216,7 +219,7 @@ impl ClusterMember {
         self.snapshot_builder.is_ready_for_chunk()
     }
 
-    pub(super) fn wal_event(&mut self, now: Time, event: WalEvent<Entry>, store: &Store) {
+    pub(super) fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<Entry>, store: &Store) {
         match event {
             WalEvent::Persisted(ticket) => {
                 if let Some(ticket) = self.log_io.consensus_ticket(ticket) {
@@ -232,16 +235,22 @@ impl ClusterMember {
         }
     }
 
-    fn schedule_disk_retry(&mut self, now: Time, store: &Store) {
+    fn schedule_disk_retry(&mut self, now: MonotonicTime, store: &Store) {
         self.retry_full_disk = if store.is_full_disk() {
             now + FULL_DISK_RETRY_INTERVAL
         } else {
-            Time::NEVER
+            MonotonicTime::NEVER
         };
     }
 
     /// Reads entries of the log. Returns whether they were in memory, so that there may be more to do at once.
-    fn read(&mut self, now: Time, purpose: ReadPurpose, range: ReadRange, store: &mut Store) -> bool {
+    fn read(
+        &mut self,
+        now: MonotonicTime,
+        purpose: ReadPurpose,
+        range: ReadRange,
+        store: &mut Store,
+    ) -> bool {
         let (id, entries) = self.log_io.read(purpose, range, &mut store.wal);
         let Some(entries) = entries else {
             return false;
@@ -250,7 +259,7 @@ impl ClusterMember {
         true
     }
 
-    fn entries_read(&mut self, now: Time, id: u64, entries: Vec<Entry>) {
+    fn entries_read(&mut self, now: MonotonicTime, id: u64, entries: Vec<Entry>) {
         match self.log_io.read_done(id) {
             Some(ReadPurpose::Replicate(member)) => self.raft.entries_read(now, member, entries),
             Some(ReadPurpose::Feed) => self.replicator.feed.entries_read(entries),
@@ -273,7 +282,7 @@ impl ClusterMember {
     /// Carries out everything that the parts of this member want done. The error is the reason why the node must stop.
     pub(super) fn flush(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<()> {
@@ -283,7 +292,7 @@ impl ClusterMember {
         self.report_consumers(now);
         self.record_history_start(store);
         self.pass_gate(now, store, outputs)?;
-        if self.retry_full_disk == Time::NEVER {
+        if self.retry_full_disk == MonotonicTime::NEVER {
             // The log reports a full disk only once, and may have done so before this member existed.
             self.schedule_disk_retry(now, store);
         }
@@ -311,7 +320,7 @@ impl ClusterMember {
     /// Polls every part once. Returns whether one of them may have more to do.
     fn flush_once(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<bool> {
@@ -344,7 +353,13 @@ impl ClusterMember {
     }
 
     /// Carries out an effect of consensus. Returns whether entries were read from memory, so that consensus may have more to do.
-    fn carry_out(&mut self, now: Time, effect: Effect, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+    fn carry_out(
+        &mut self,
+        now: MonotonicTime,
+        effect: Effect,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
         match effect {
             Effect::Persist(persist) => self.persist(persist, store),
             Effect::Send(message) => outputs.push(Output::Send(message)),

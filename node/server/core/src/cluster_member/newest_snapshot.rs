@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::snapshots::{Manifest, Whole};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use crate::store::Store;
@@ -20,7 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct NewestRequest {
     /// The last entry of the snapshot that the leader has offered last; 0 if it has none.
     pub(super) offered: Option<LogIndex>,
-    gives_up_at: Time,
+    gives_up_at: MonotonicTime,
 }
 
 /// The offer of a leader that has no snapshot.
@@ -35,7 +35,7 @@ pub(super) fn no_snapshot() -> Manifest {
 
 impl ClusterMember {
     /// Continues the request while a state machine waits for it. Returns whether to ask the leader now.
-    pub(super) fn asks_for_newest_snapshot(&mut self, now: Time, store: &Store) -> bool {
+    pub(super) fn asks_for_newest_snapshot(&mut self, now: MonotonicTime, store: &Store) -> bool {
         let raft = &self.raft;
         if raft.configuration().member(raft.id()).is_none() {
             // This member is still copying the log, and has not reached the configuration that lists it.

@@ -9,7 +9,7 @@ use raftlog_application::Replica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OutputBatch;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{Output, Soundness, ToReplicator};
 use crate::feed::Feed;
@@ -28,7 +28,7 @@ pub(super) struct OutputRequests {
     /// The last answer, until it is appended or outdated.
     answer: Option<OutputBatch>,
     /// When the last request is repeated, because its answer had no output.
-    retry: Option<Time>,
+    retry: Option<MonotonicTime>,
     /// The number of the last output that a log line has reported as missing.
     missing: u64,
     /// The number of outputs in the log at the last log line about a state machine that has lost count of them.
@@ -52,15 +52,15 @@ impl OutputRequests {
         self.asked.is_some()
     }
 
-    pub(super) fn deadline(&self) -> Time {
-        self.retry.unwrap_or(Time::NEVER)
+    pub(super) fn deadline(&self) -> MonotonicTime {
+        self.retry.unwrap_or(MonotonicTime::NEVER)
     }
 
     /// Appends the replicator's answer if it may, or else asks if that is due. Returns whether it has appended. The parameter `outputs`
     /// collects the actions of the node, and not the outputs of the state machine.
     pub(super) fn poll(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         feed: &Feed,
         soundness: Soundness,
         raft: &mut Replica,
@@ -130,7 +130,7 @@ impl OutputRequests {
         }
     }
 
-    fn note_missing(&mut self, now: Time, number: u64, raft: &Replica, outputs: &mut Vec<Output>) {
+    fn note_missing(&mut self, now: MonotonicTime, number: u64, raft: &Replica, outputs: &mut Vec<Output>) {
         self.retry = Some(now + RETRY);
         if self.missing != number {
             self.missing = number;
@@ -146,7 +146,7 @@ impl OutputRequests {
 }
 
 /// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to answer.
-fn has_successor(now: Time, raft: &Replica) -> bool {
+fn has_successor(now: MonotonicTime, raft: &Replica) -> bool {
     raft.progress().any(|(id, follower)| {
         let is_voter = raft.configuration().is_voter(id);
         let is_alive = now < follower.acknowledged.at + raft.config().election_timeout_max;

@@ -10,7 +10,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use raftlog_proto::QUERIES_MAX;
 use raftlog_raft::ids::{OperationIndex, RequestId, Term};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{
     ExecutorQueryRejection, Leader, Output, Query, QueryRefusal, QueryRejectionKind, QueryResult,
@@ -27,7 +27,7 @@ pub(super) struct Queries {
 #[derive(Debug)]
 struct PendingQuery {
     query: Bytes,
-    deadline: Time,
+    deadline: MonotonicTime,
     stage: Stage,
 }
 
@@ -74,9 +74,9 @@ impl Queries {
     }
 
     /// When the next query times out.
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> MonotonicTime {
         let deadlines = self.pending.values().map(|query| query.deadline);
-        deadlines.min().unwrap_or(Time::NEVER)
+        deadlines.min().unwrap_or(MonotonicTime::NEVER)
     }
 
     /// Takes the read index of a query, or the leader, if known, when the leader did not answer.
@@ -164,7 +164,12 @@ impl Queries {
     }
 
     /// Refuses the queries whose deadline has passed.
-    pub(super) fn expire(&mut self, now: Time, executed: Option<OperationIndex>, outputs: &mut Vec<Output>) {
+    pub(super) fn expire(
+        &mut self,
+        now: MonotonicTime,
+        executed: Option<OperationIndex>,
+        outputs: &mut Vec<Output>,
+    ) {
         self.pending.retain(|&id, query| {
             if now < query.deadline {
                 return true;
@@ -178,7 +183,7 @@ impl Queries {
             let was_sent = why == QueryRefusal::NotAnsweredInTime;
             outputs.push(refused(id, why));
             query.stage = Stage::TimedOut;
-            query.deadline = Time::NEVER;
+            query.deadline = MonotonicTime::NEVER;
             was_sent
         });
     }
@@ -197,7 +202,7 @@ mod tests {
             id,
             query: "last".into(),
             allow_stale,
-            until: Time(1_000 + id),
+            until: MonotonicTime(1_000 + id),
         }
     }
 
@@ -290,10 +295,10 @@ mod tests {
         let mut queries = pending(&[(1, false), (2, false), (3, true)]);
         assert!(queries.read_ready(2, Ok(OperationIndex(9))).is_none());
         poll(&mut queries, Some(OperationIndex(4)));
-        assert_eq!(queries.deadline(), Time(1_001));
+        assert_eq!(queries.deadline(), MonotonicTime(1_001));
         let expire = |queries: &mut Queries, at| {
             let mut outputs = Vec::new();
-            queries.expire(Time(at), Some(OperationIndex(4)), &mut outputs);
+            queries.expire(MonotonicTime(at), Some(OperationIndex(4)), &mut outputs);
             summary(outputs)
         };
         assert!(expire(&mut queries, 1_000).is_empty());
@@ -305,7 +310,10 @@ mod tests {
                 "3 NotAnsweredInTime"
             ]
         );
-        assert_eq!((queries.pending.len(), queries.deadline()), (1, Time::NEVER));
+        assert_eq!(
+            (queries.pending.len(), queries.deadline()),
+            (1, MonotonicTime::NEVER)
+        );
         assert!(
             queries.read_ready(1, Ok(OperationIndex(9))).is_none(),
             "it has timed out"
@@ -324,7 +332,7 @@ mod tests {
             queries.begin(query(id, true)).unwrap();
         }
         poll(&mut queries, Some(OperationIndex(1)));
-        queries.expire(Time(1 << 40), Some(OperationIndex(1)), &mut Vec::new());
+        queries.expire(MonotonicTime(1 << 40), Some(OperationIndex(1)), &mut Vec::new());
         assert_eq!(
             queries.begin(query(1_000, true)),
             Err(QueryRefusal::Backpressure),

@@ -4,7 +4,7 @@
 //! committed and on disk: the member was added again.
 
 use raftlog_raft::ids::LogIndex;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::store::FULL_DISK_RETRY_INTERVAL;
 
@@ -20,7 +20,7 @@ pub(crate) struct Removal {
     stored: LogIndex,
     /// The version that is being written to disk.
     storing: Option<LogIndex>,
-    retry_at: Time,
+    retry_at: MonotonicTime,
 }
 
 /// Versions of configurations in the member's own log.
@@ -60,7 +60,7 @@ impl Removal {
     }
 
     /// The version to write to disk now, if it has to change.
-    pub(super) fn next(&mut self, now: Time, logged: LoggedVersions) -> Option<LogIndex> {
+    pub(super) fn next(&mut self, now: MonotonicTime, logged: LoggedVersions) -> Option<LogIndex> {
         let if_later = |version: LogIndex, than| if version > than { version } else { NOT_REMOVED };
         let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
         if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
@@ -78,7 +78,7 @@ impl Removal {
     }
 
     /// The write has failed, because the disk is full.
-    pub(super) fn write_failed(&mut self, now: Time) {
+    pub(super) fn write_failed(&mut self, now: MonotonicTime) {
         self.storing = None;
         self.retry_at = now + FULL_DISK_RETRY_INTERVAL;
     }
@@ -88,7 +88,7 @@ impl Removal {
 mod tests {
     use super::*;
 
-    const NOW: Time = Time(5_000_000);
+    const NOW: MonotonicTime = MonotonicTime(5_000_000);
 
     fn logged(latest: LogIndex, member_since: LogIndex) -> LoggedVersions {
         LoggedVersions { latest, member_since }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftlog_application::Replica;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::epochs::Epochs;
 use super::execution_health::ExecutionHealth;
@@ -38,11 +38,11 @@ pub(super) struct ReplicatorLink {
     /// The last snapshot that this process has taken is of a state machine.
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
-    pub(super) next_mark: Time,
+    pub(super) next_mark: MonotonicTime,
     /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `Input::Tick`.
-    pub(super) next_tick: Time,
+    pub(super) next_tick: MonotonicTime,
     /// From this time on, consumers do not wait for the replicator any more; [`Time::NEVER`] while it can serve them.
-    pub(super) given_up_at: Time,
+    pub(super) given_up_at: MonotonicTime,
 }
 
 impl ReplicatorLink {
@@ -57,9 +57,9 @@ impl ReplicatorLink {
             machine: MachineWatch::default(),
             first_outputs: FirstOutputs::default(),
             has_saved_state: false,
-            next_mark: Time::default(),
-            next_tick: Time::NEVER,
-            given_up_at: Time::NEVER,
+            next_mark: MonotonicTime::default(),
+            next_tick: MonotonicTime::NEVER,
+            given_up_at: MonotonicTime::NEVER,
         }
     }
 
@@ -67,7 +67,7 @@ impl ReplicatorLink {
         self.machine.soundness(&self.feed)
     }
 
-    pub(super) fn deadline(&self, raft: &Replica) -> Time {
+    pub(super) fn deadline(&self, raft: &Replica) -> MonotonicTime {
         self.mark_deadline(raft)
             .min(self.pace.deadline())
             .min(self.feed.deadline())
@@ -137,7 +137,7 @@ impl ReplicatorReads {
 impl ClusterMember {
     pub(crate) fn replicator_event(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         event: ReplicatorEvent,
         store: &mut Store,
         outputs: &mut Vec<Output>,
@@ -165,7 +165,7 @@ impl ClusterMember {
 
     fn replicator_message(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         message: FromReplicator,
         store: &mut Store,
         outputs: &mut Vec<Output>,
@@ -245,7 +245,12 @@ impl ClusterMember {
     }
 
     /// Feeds the replicator. Returns whether entries were read from memory, so that there may be more to do.
-    pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_feed(
+        &mut self,
+        now: MonotonicTime,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
         let awaited = self.transfers.awaited.as_ref();
         let view = View {
             history: &HistoryView {
@@ -308,7 +313,7 @@ impl ClusterMember {
     }
 
     /// Continues the exchange about consumers, and a handover that waits for it. Returns whether there may be more to do.
-    pub(super) fn poll_consumers(&mut self, now: Time, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_consumers(&mut self, now: MonotonicTime, outputs: &mut Vec<Output>) -> bool {
         let epochs = &mut self.replicator.epochs;
         if !self.replicator.feed.is_fed() {
             epochs.stream_ended();
@@ -321,7 +326,7 @@ impl ClusterMember {
         self.poll_handover(now, outputs) || has_appended || has_ended
     }
 
-    pub(crate) fn ask_commit_index(&mut self, now: Time, id: RequestId, outputs: &mut Vec<Output>) {
+    pub(crate) fn ask_commit_index(&mut self, now: MonotonicTime, id: RequestId, outputs: &mut Vec<Output>) {
         if self.raft.is_leader() {
             self.replicator.reads.of_runtime.insert(id);
             self.raft.read_index(now, id);
@@ -330,7 +335,7 @@ impl ClusterMember {
         }
     }
 
-    pub(crate) fn execution_awaited(&mut self, now: Time) {
+    pub(crate) fn execution_awaited(&mut self, now: MonotonicTime) {
         self.replicator.pace.awaited(now);
     }
 

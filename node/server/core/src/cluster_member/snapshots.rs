@@ -6,7 +6,7 @@ use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_raft::message::NO_SNAPSHOT_HELPS;
 use raftlog_replicate_log::STATE_HEADER_BYTES;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::log_io::{ReadPurpose, ReadRange};
 use super::snapshot_reads::Reader;
@@ -20,7 +20,7 @@ const STATE_DIFFERS: &str = "this node's state machine has dropped values or dif
 
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
-    pub(crate) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
+    pub(crate) fn take_snapshot(&mut self, now: MonotonicTime, id: RequestId, within: Duration) {
         let feed = &self.replicator.feed;
         let mut executed = feed.executed_by_now();
         // A replicator that keeps up would have executed the commits whose report is delayed.
@@ -58,7 +58,7 @@ impl ClusterMember {
     /// Takes an event of the snapshots on disk.
     pub(crate) fn snapshot_event(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         event: SnapshotEvent,
         store: &Store,
         outputs: &mut Vec<Output>,
@@ -107,7 +107,7 @@ impl ClusterMember {
     }
 
     /// Whether a follower that still answers has requested a snapshot of this leader.
-    fn is_snapshot_wanted(&self, now: Time) -> bool {
+    fn is_snapshot_wanted(&self, now: MonotonicTime) -> bool {
         let silence_max = self.raft.config().election_timeout_max;
         let mut followers = self.raft.progress();
         followers.any(|(_, follower)| {
@@ -131,7 +131,12 @@ impl ClusterMember {
 
     /// Continues the snapshot that is being built, or begins a snapshot. Returns whether entries were read from memory, so that there may
     /// be more to do.
-    pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn poll_builder(
+        &mut self,
+        now: MonotonicTime,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
         let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
         if would_spoil {
             self.snapshot_builder.refuse_requests(STATE_DIFFERS);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorFailureKind, ExecutorStatus};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{Compared, ReplicatorView, Soundness};
 use crate::feed::Feed;
@@ -16,7 +16,7 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct MachineWatch {
     pub(super) compared: Compared,
-    unreachable_since: Option<Time>,
+    unreachable_since: Option<MonotonicTime>,
 }
 
 fn state_machine(feed: &Feed) -> Option<&ExecutorStatus> {
@@ -47,7 +47,7 @@ impl MachineWatch {
     }
 
     /// Whether the state machine fails in a way that has nothing to do with leading, so that a successor would not fail alike.
-    pub(super) fn is_unfit_to_lead(&mut self, now: Time, feed: &Feed) -> bool {
+    pub(super) fn is_unfit_to_lead(&mut self, now: MonotonicTime, feed: &Feed) -> bool {
         let failure = state_machine(feed).and_then(|machine| machine.failure.as_ref());
         let is_unreachable =
             failure.is_some_and(|failure| failure.kind() == ExecutorFailureKind::Unreachable);

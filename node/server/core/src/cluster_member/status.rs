@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_raft::RoleName;
 use raftlog_raft::ids::{MemberId, OperationIndex};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use crate::api::{
@@ -14,7 +14,7 @@ use crate::api::{
 use crate::store::Store;
 
 impl ClusterMember {
-    pub(crate) fn outline(&self, now: Time) -> Outline {
+    pub(crate) fn outline(&self, now: MonotonicTime) -> Outline {
         let raft = &self.raft;
         let log = self.raft.log();
         let feed = &self.replicator.feed;
@@ -55,7 +55,7 @@ impl ClusterMember {
     }
 
     /// Sets the fields of the status that the outline does not have.
-    pub(crate) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
+    pub(crate) fn fill_status(&self, now: MonotonicTime, store: &Store, status: &mut Status) {
         let raft = &self.raft;
         let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
@@ -193,7 +193,7 @@ impl ClusterMember {
         })
     }
 
-    fn member_progress(&self, now: Time) -> Vec<MemberProgress> {
+    fn member_progress(&self, now: MonotonicTime) -> Vec<MemberProgress> {
         let of = |(member_id, progress): (MemberId, &raftlog_raft::Progress)| MemberProgress {
             member_id,
             node: self.membership.node_of(member_id),

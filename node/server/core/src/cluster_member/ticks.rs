@@ -2,7 +2,7 @@
 
 use raftlog_application::Replica;
 use raftlog_application::Wake;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::replicator::ReplicatorLink;
 
@@ -11,8 +11,8 @@ impl ReplicatorLink {
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
     /// machines of the other members wait for the tick too.
-    pub(super) fn poll_tick(&mut self, now: Time, raft: &mut Replica) -> bool {
-        self.next_tick = Time::NEVER;
+    pub(super) fn poll_tick(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
+        self.next_tick = MonotonicTime::NEVER;
         let progress = self.feed.reported_progress();
         let Some(wake_at) = progress.wake_at else {
             return false;

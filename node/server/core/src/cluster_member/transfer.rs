@@ -5,7 +5,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::{Installed, Progress, RoleName};
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::ClusterMember;
 use super::moved_history::Awaited;
@@ -31,7 +31,7 @@ impl ClusterMember {
     /// Consensus reports that a follower needs entries that this log no longer holds.
     pub(super) fn send_snapshot(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         member: MemberId,
         store: &Store,
         outputs: &mut Vec<Output>,
@@ -62,7 +62,7 @@ impl ClusterMember {
     /// Takes a part of a leader's snapshot. An error stops the node.
     pub(crate) fn snapshot_message(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         mut message: InstallSnapshot,
         store: &mut Store,
         outputs: &mut Vec<Output>,
@@ -109,7 +109,7 @@ impl ClusterMember {
     /// Takes a follower's response to a part of this leader's snapshot.
     pub(crate) fn snapshot_response(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         response: InstallSnapshotResponse,
         outputs: &mut Vec<Output>,
     ) {
@@ -138,7 +138,7 @@ impl ClusterMember {
     /// Takes an event of the snapshots on disk that concerns a transfer. An error stops the node.
     pub(crate) fn transfer_event(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         event: &SnapshotEvent,
         store: &mut Store,
         outputs: &mut Vec<Output>,
@@ -161,7 +161,7 @@ impl ClusterMember {
     /// Continues with a snapshot that has waited for the replicator's copy. An error stops the node.
     pub(super) fn pass_gate(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<()> {
@@ -182,7 +182,7 @@ impl ClusterMember {
     /// Continues transfers that waited for the disk. Returns whether there may be more to do. An error stops the node.
     pub(super) fn poll_transfers(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<bool> {
@@ -204,7 +204,7 @@ impl ClusterMember {
 
     fn take_step(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         step: Step,
         store: &mut Store,
         outputs: &mut Vec<Output>,
@@ -222,7 +222,7 @@ impl ClusterMember {
     /// The leader's snapshot is on disk: consensus starts from it, unless the log has caught up meanwhile.
     fn install(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         leader: MemberId,
         manifest: &Manifest,
         replicated_state: ReplicatedState,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Step;
 use crate::api::{CopyRequest, HistoryState, ToReplicator};
@@ -43,7 +43,7 @@ pub(super) struct Copying {
     pub(super) turn: usize,
     failures_in_a_row: usize,
     pub(super) is_stalled: bool,
-    pub(super) paused_until: Option<Time>,
+    pub(super) paused_until: Option<MonotonicTime>,
 }
 
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl Copying {
     }
 
     /// Passes answers on, in order, to a replicator that has received the operations up to `confirmed`.
-    pub(super) fn feed(&mut self, now: Time, confirmed: OperationIndex, steps: &mut Vec<Step>) {
+    pub(super) fn feed(&mut self, now: MonotonicTime, confirmed: OperationIndex, steps: &mut Vec<Step>) {
         while self.unconfirmed.pop_front_if(|last| *last <= confirmed).is_some() {}
         let is_answered = |range: &mut Range| matches!(range.stage, Stage::Received(_) | Stage::Failed);
         while confirmed >= self.began_after
@@ -138,7 +138,7 @@ impl Copying {
     /// Requests the next ranges. `last_id` outlasts a copy, so that a late answer is not taken for that of a later copy.
     pub(super) fn request(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         sources: &[Member],
         last_id: &mut u64,
         steps: &mut Vec<Step>,

@@ -7,7 +7,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::State as _;
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::{CopiedOperations, RetainedHistory};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::copying::Copying;
 use super::{Feed, State, Step, View};
@@ -88,10 +88,10 @@ impl Feed {
         }
     }
 
-    pub(crate) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> MonotonicTime {
         match &self.state {
-            State::Copying(copying) => copying.paused_until.unwrap_or(Time::NEVER),
-            _ => Time::NEVER,
+            State::Copying(copying) => copying.paused_until.unwrap_or(MonotonicTime::NEVER),
+            _ => MonotonicTime::NEVER,
         }
     }
 
@@ -206,7 +206,13 @@ impl Feed {
     }
 
     /// Continues a copy from these members, or ends it.
-    pub(crate) fn poll_copy(&mut self, now: Time, view: View<'_>, sources: &[Member], steps: &mut Vec<Step>) {
+    pub(crate) fn poll_copy(
+        &mut self,
+        now: MonotonicTime,
+        view: View<'_>,
+        sources: &[Member],
+        steps: &mut Vec<Step>,
+    ) {
         let State::Copying(copying) = &mut self.state else {
             return;
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
-use raftlog_time::{Backoff, Time};
+use raftlog_time::{ExponentialBackoff, MonotonicTime};
 
 use crate::api::PeerReport;
 
@@ -29,8 +29,8 @@ pub(crate) struct Formation {
     reports: BTreeMap<NodeNumber, PeerReport>,
     /// The reports of the round before, for [`Formation::waiting_for`].
     last_reports: BTreeMap<NodeNumber, PeerReport>,
-    due: Time,
-    round_intervals: Backoff,
+    due: MonotonicTime,
+    round_intervals: ExponentialBackoff,
 }
 
 /// The result of a round.
@@ -45,7 +45,7 @@ pub(crate) enum Decision {
 
 impl Formation {
     /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
-    pub(crate) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: Time) -> Self {
+    pub(crate) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: MonotonicTime) -> Self {
         let has_peers = !peers.is_empty();
         peers.remove(&own.node);
         Self {
@@ -56,7 +56,7 @@ impl Formation {
             reports: BTreeMap::new(),
             last_reports: BTreeMap::new(),
             due: now,
-            round_intervals: Backoff::new(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX),
+            round_intervals: ExponentialBackoff::new(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX),
         }
     }
 
@@ -66,13 +66,17 @@ impl Formation {
     }
 
     /// When [`Formation::begin_round`] is due.
-    pub(crate) fn due(&self) -> Time {
-        if self.has_peers { self.due } else { Time::NEVER }
+    pub(crate) fn due(&self) -> MonotonicTime {
+        if self.has_peers {
+            self.due
+        } else {
+            MonotonicTime::NEVER
+        }
     }
 
     /// Begins a round and returns the peers to ask. Only reports of one round count together, because older reports may be
     /// outdated.
-    pub(crate) fn begin_round(&mut self, now: Time) -> Vec<(NodeNumber, String)> {
+    pub(crate) fn begin_round(&mut self, now: MonotonicTime) -> Vec<(NodeNumber, String)> {
         self.due = now + self.round_intervals.fail();
         if !self.reports.is_empty() {
             self.last_reports = std::mem::take(&mut self.reports);
@@ -275,9 +279,9 @@ mod tests {
 
     fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerReport)]) -> Formation {
         let peers = (1..=3).map(|node| (node, format!("node{node}:5002"))).collect();
-        let mut formation = Formation::new(member(node), peers, Time(0));
+        let mut formation = Formation::new(member(node), peers, MonotonicTime(0));
         assert_eq!(
-            formation.begin_round(Time(0)).len(),
+            formation.begin_round(MonotonicTime(0)).len(),
             2,
             "a node does not ask itself"
         );

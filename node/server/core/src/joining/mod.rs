@@ -5,7 +5,7 @@ pub(super) mod formation;
 
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::api::BootstrapRefusal;
 use formation::Formation;
@@ -18,7 +18,7 @@ pub(super) struct Joining {
     /// Why the node declined an invitation.
     pub(super) declined: Option<String>,
     /// When writes to a full disk are tried again.
-    pub(super) retry_full_disk: Time,
+    pub(super) retry_full_disk: MonotonicTime,
     /// The log has its first batch, but the disk had no space for the identity file.
     pub(super) identity_waits: bool,
 }
@@ -52,13 +52,13 @@ impl Joining {
             formation,
             pending: None,
             declined: None,
-            retry_full_disk: Time::NEVER,
+            retry_full_disk: MonotonicTime::NEVER,
             identity_waits: false,
         }
     }
 
     /// While a membership is being stored, only a full disk needs a timer.
-    pub(super) fn deadline(&self) -> Time {
+    pub(super) fn deadline(&self) -> MonotonicTime {
         if self.pending.is_some() {
             self.retry_full_disk
         } else {

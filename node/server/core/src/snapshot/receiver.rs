@@ -13,7 +13,7 @@ use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, Snapshots};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::contents::{self, Contents};
 use super::gate::{Gate, Verdict};
@@ -101,7 +101,7 @@ impl SnapshotReceiver {
     /// Takes a message from a leader.
     pub(crate) fn message(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         message: InstallSnapshot,
         gate: Gate,
         raft: &mut Replica,
@@ -204,7 +204,7 @@ impl SnapshotReceiver {
     /// Once all data are here and the gate is open, truncates the log where it contradicts them.
     pub(crate) fn truncate_log(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         gate: Gate,
         raft: &mut Replica,
         snapshots: &mut Snapshots,
@@ -244,7 +244,12 @@ impl SnapshotReceiver {
     }
 
     /// Continues once the disk or consensus has made progress.
-    pub(crate) fn poll(&mut self, now: Time, raft: &Replica, snapshots: &mut Snapshots) -> Option<Step> {
+    pub(crate) fn poll(
+        &mut self,
+        now: MonotonicTime,
+        raft: &Replica,
+        snapshots: &mut Snapshots,
+    ) -> Option<Step> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {
             // Another leader may have sent the entries, this member may lead, or its log may have space again.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_storage::snapshots::{Manifest, Refused, Snapshots};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{SnapshotAnswer, SnapshotId, SnapshotPart};
 
@@ -49,11 +49,11 @@ struct Transfer {
     /// The reason of the follower's last refusal.
     refused: Option<String>,
     /// When consensus requested it last.
-    requested_at: Time,
+    requested_at: MonotonicTime,
 }
 
 impl Transfer {
-    fn new(manifest: Manifest, now: Time) -> Self {
+    fn new(manifest: Manifest, now: MonotonicTime) -> Self {
         Self {
             manifest,
             next: None,
@@ -103,7 +103,7 @@ impl SnapshotSender {
     /// that one.
     pub(crate) fn request(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         member: MemberId,
         base: LogIndex,
         first: Option<&Manifest>,
@@ -208,7 +208,7 @@ impl SnapshotSender {
     }
 
     /// Ends transfers that consensus has not requested for this long: the follower does not respond, or needs no snapshot any more.
-    pub(crate) fn end_unrequested(&mut self, now: Time, within: Duration) {
+    pub(crate) fn end_unrequested(&mut self, now: MonotonicTime, within: Duration) {
         self.transfers
             .retain(|_, transfer| now < transfer.requested_at + within);
     }

@@ -13,7 +13,7 @@ use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, OpenError};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -28,7 +28,7 @@ use crate::{
 pub(super) struct TestNode {
     pub(super) node: Node,
     pub(super) disk: MemoryDisk,
-    pub(super) now: Time,
+    pub(super) now: MonotonicTime,
     pub(super) to_replicator: Vec<ToReplicator>,
     /// How the node ended streams to its replicator.
     pub(super) stream_ends: Vec<StreamEnd>,
@@ -81,10 +81,14 @@ pub(super) fn empty_disk() -> MemoryDisk {
 
 impl TestNode {
     pub(super) fn open(config: NodeConfig, disk: MemoryDisk) -> Result<Self, OpenError> {
-        Self::open_at(config, disk, Time(1_000_000))
+        Self::open_at(config, disk, MonotonicTime(1_000_000))
     }
 
-    pub(super) fn open_at(config: NodeConfig, mut disk: MemoryDisk, now: Time) -> Result<Self, OpenError> {
+    pub(super) fn open_at(
+        config: NodeConfig,
+        mut disk: MemoryDisk,
+        now: MonotonicTime,
+    ) -> Result<Self, OpenError> {
         let random = ChaCha8Rng::seed_from_u64(config.node.into());
         let node = Node::open(config, &mut disk, now, random)?;
         Ok(Self {

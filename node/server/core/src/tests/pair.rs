@@ -13,7 +13,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -56,7 +56,7 @@ pub(super) fn pair_config(node: NodeNumber) -> NodeConfig {
     config
 }
 
-pub(super) fn open(node: NodeNumber, disk: MemoryDisk, now: Time) -> TestNode {
+pub(super) fn open(node: NodeNumber, disk: MemoryDisk, now: MonotonicTime) -> TestNode {
     TestNode::open_at(pair_config(node), disk, now).unwrap()
 }
 
@@ -153,7 +153,7 @@ impl Pair {
 
     /// A pair whose leader has these settings.
     pub(super) fn led_by(config: NodeConfig, seed: u64) -> Self {
-        let now = Time(1_000_000);
+        let now = MonotonicTime(1_000_000);
         let mut pair = Self {
             leader: TestNode::open_at(config, empty_disk(), now).unwrap(),
             learner: open(2, empty_disk(), now),
@@ -276,7 +276,7 @@ impl Pair {
     }
 
     /// Carries out outputs, or delivers a message, or lets time pass up to `end`. False if nothing more happens until then.
-    pub(super) fn step(&mut self, end: Time) -> bool {
+    pub(super) fn step(&mut self, end: MonotonicTime) -> bool {
         let now = self.leader.now.max(self.learner.now);
         self.leader.now = now;
         self.learner.now = now;

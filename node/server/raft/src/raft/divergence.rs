@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{message_to, own_node, to_voters};
 use crate::application::{Application, EffectOf};
@@ -53,14 +53,14 @@ pub(super) struct DivergenceCheck {
     running_hash: u64,
     /// The running hashes of other members.
     hashes: BTreeMap<MemberId, u64>,
-    started_at: Time,
-    asked_at: Time,
+    started_at: MonotonicTime,
+    asked_at: MonotonicTime,
 }
 
 impl<A: Application> Comparer<'_, A> {
     /// Starts a comparison at `index`, up to which another member's log may differ. Contradictions repeat until the
     /// corrupt member stops, so one request per heartbeat interval is enough.
-    pub(super) fn check_divergence(&mut self, now: Time, index: LogIndex) {
+    pub(super) fn check_divergence(&mut self, now: MonotonicTime, index: LogIndex) {
         let Some((term, running_hash)) = self.log.term_at(index).zip(self.log.running_hash_at(index)) else {
             return;
         };
@@ -71,7 +71,7 @@ impl<A: Application> Comparer<'_, A> {
         self.start_divergence_check(now, comparison);
     }
 
-    fn start_divergence_check(&mut self, now: Time, own: Comparison) {
+    fn start_divergence_check(&mut self, now: MonotonicTime, own: Comparison) {
         let interval = self.config.heartbeat_interval;
         let timeout = self.config.election_timeout_max;
         match &mut self.integrity.check {
@@ -107,7 +107,7 @@ impl<A: Application> Comparer<'_, A> {
     }
 
     /// Handles a request to compare running hashes.
-    pub(super) fn handle_compare(&mut self, now: Time, from: MemberId, theirs: Comparison) {
+    pub(super) fn handle_compare(&mut self, now: MonotonicTime, from: MemberId, theirs: Comparison) {
         let LogPosition { index, term } = theirs.position;
         if self.log.term_at(index) != Some(term) {
             return;
@@ -119,7 +119,13 @@ impl<A: Application> Comparer<'_, A> {
     }
 
     /// Answers a request to compare, now that the own `running_hash` at that entry is known.
-    pub(super) fn compare(&mut self, now: Time, from: MemberId, theirs: Comparison, running_hash: u64) {
+    pub(super) fn compare(
+        &mut self,
+        now: MonotonicTime,
+        from: MemberId,
+        theirs: Comparison,
+        running_hash: u64,
+    ) {
         let own = Comparison {
             position: theirs.position,
             running_hash,

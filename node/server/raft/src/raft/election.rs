@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::leader::LeaderState;
 use super::{Raft, Role, to_voters};
@@ -46,7 +46,7 @@ impl Votes {
 impl<A: Application> Raft<A> {
     /// Starts a pre-vote after an election timeout: asks whether an election could be won, so that a member that was
     /// partitioned does not disrupt the others with a higher term (thesis 9.6). A leader must not call this.
-    pub(crate) fn start_pre_vote(&mut self, now: Time) {
+    pub(crate) fn start_pre_vote(&mut self, now: MonotonicTime) {
         self.timer.reset(now, &self.config);
         self.leader = None;
         if self.disk_stalled() {
@@ -74,7 +74,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Starts an election in a new term. A leader must not call this.
-    pub(crate) fn start_election(&mut self, now: Time, elected_by: ElectedBy) {
+    pub(crate) fn start_election(&mut self, now: MonotonicTime, elected_by: ElectedBy) {
         self.timer.reset(now, &self.config);
         self.term += 1;
         self.voted_for = Some(self.config.id);
@@ -111,7 +111,7 @@ impl<A: Application> Raft<A> {
 
     pub(super) fn handle_request_vote(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         from: MemberId,
         term: Term,
         request: RequestVote,
@@ -180,13 +180,13 @@ impl<A: Application> Raft<A> {
     }
 
     /// Whether this member ignores candidates: it leads, or has recently heard a leader, possibly before a restart.
-    pub fn ignores_candidates(&self, now: Time) -> bool {
+    pub fn ignores_candidates(&self, now: MonotonicTime) -> bool {
         self.is_leader() || self.timer.ignores_candidates(now, &self.config)
     }
 
     pub(super) fn handle_vote(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         from: MemberId,
         term: Term,
         pre_vote: bool,
@@ -216,7 +216,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Starts the election if the pre-vote is won; returns whether it is.
-    fn tally_pre_votes(&mut self, now: Time) -> bool {
+    fn tally_pre_votes(&mut self, now: MonotonicTime) -> bool {
         let Role::PreCandidate(votes) = &self.role else {
             return false;
         };
@@ -227,7 +227,7 @@ impl<A: Application> Raft<A> {
         won
     }
 
-    pub(super) fn own_vote_persisted(&mut self, now: Time) {
+    pub(super) fn own_vote_persisted(&mut self, now: MonotonicTime) {
         let me = self.config.id;
         if let Role::Candidate(votes) = &mut self.role
             && self.durability.is_done(votes.own_vote)
@@ -239,7 +239,7 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    fn tally_votes(&mut self, now: Time) {
+    fn tally_votes(&mut self, now: MonotonicTime) {
         let Role::Candidate(votes) = &self.role else {
             return;
         };
@@ -259,7 +259,7 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    fn become_leader(&mut self, now: Time, by: ElectedBy) {
+    fn become_leader(&mut self, now: MonotonicTime, by: ElectedBy) {
         let others = self
             .configuration()
             .members()

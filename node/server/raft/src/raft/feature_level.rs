@@ -3,7 +3,7 @@
 //! of that level. A cluster that keeps all operations also needs a command to go beyond [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::leader::{Leading, Raising};
 use super::{Raft, Role};
@@ -23,11 +23,11 @@ pub(super) struct Levels {
     pub(super) unsupported: Option<FeatureLevel>,
     /// Set if this process is a founding member of its cluster, and knows of no older version in it. There is then no upgrade that anyone
     /// could want to undo, so the level is raised without the delay. Clients wait for that until this time.
-    pub(super) founding: Option<Time>,
+    pub(super) founding: Option<MonotonicTime>,
 }
 
 impl Levels {
-    pub(super) fn new(config: &Config, log: &Log<impl State>, now: Time) -> Self {
+    pub(super) fn new(config: &Config, log: &Log<impl State>, now: MonotonicTime) -> Self {
         let is_founder = log.last().index == LogIndex(0) && log.configuration().is_voter(config.id);
         Self {
             unsupported: None,
@@ -63,7 +63,7 @@ impl<A: Application> Raft<A> {
 
     /// Reports the highest feature level that the own replicator supports; `None` while it is not connected. That only gates raising the
     /// level: a member without a replicator still votes and appends.
-    pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
+    pub fn set_replicator_level(&mut self, now: MonotonicTime, level: Option<FeatureLevel>) {
         if self.health.replicator_level == level {
             return;
         }
@@ -75,7 +75,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// The time until which clients of a new cluster wait for its feature level; `None` if they do not.
-    pub fn founding_until(&self, now: Time) -> Option<Time> {
+    pub fn founding_until(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let until = self.levels.founding?;
         let level = self.committed_feature_level();
         (now < until && level == FeatureLevel::FIRST && level < self.config.supports.max()).then_some(until)
@@ -88,7 +88,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
-    pub fn feature_level_holdback(&self, now: Time) -> Option<Holdback> {
+    pub fn feature_level_holdback(&self, now: MonotonicTime) -> Option<Holdback> {
         let leading = self.leading()?;
         if self.is_raising() {
             return Some(Holdback::Raising);
@@ -120,7 +120,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Ends the delay before the feature level is raised, and the wait for a command, if all members support a higher level.
-    pub fn end_feature_level_delay(&mut self, now: Time) {
+    pub fn end_feature_level_delay(&mut self, now: MonotonicTime) {
         self.expire(now);
         self.raise_feature_level(now);
         if let Role::Leader(leader_state) = &mut self.role
@@ -133,7 +133,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Raises the level to the highest that all members support, if that is due.
-    pub(super) fn raise_feature_level(&mut self, now: Time) {
+    pub(super) fn raise_feature_level(&mut self, now: MonotonicTime) {
         let level = self.feature_level();
         if self.config.supports.max() <= level {
             return;
@@ -218,7 +218,7 @@ impl<A: Application> Raft<A> {
 impl<S: State> Leading<'_, S> {
     /// The highest level that all members support, if that is above the cluster's. Learners and leaving members count, as each of them has
     /// to follow the log. An old version is reported before a member that may only be restarting.
-    fn common_level(&self, now: Time) -> Result<FeatureLevel, Holdback> {
+    fn common_level(&self, now: MonotonicTime) -> Result<FeatureLevel, Holdback> {
         let mut common = Ok(self.config.supports.max());
         plant!(self.config.planted, LevelRaisedEarly, return common);
         for member in self.log.configuration().members() {
@@ -232,7 +232,7 @@ impl<S: State> Leading<'_, S> {
     }
 
     /// The highest level that a member and its replicator support, if that is above the cluster's.
-    fn level_of(&self, now: Time, member: &Member) -> Result<FeatureLevel, Holdback> {
+    fn level_of(&self, now: MonotonicTime, member: &Member) -> Result<FeatureLevel, Holdback> {
         let node = member.node;
         let current = self.log.state().feature_level();
         let progress = self.peer(member.id);

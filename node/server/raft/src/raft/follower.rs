@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
 use super::{Raft, Role};
@@ -57,7 +57,7 @@ impl FollowerState {
 impl<A: Application> Raft<A> {
     pub(super) fn handle_append_entries(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         from: MemberId,
         term: Term,
         request: AppendEntries<A::Entry>,
@@ -141,7 +141,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Follows the sender, which is the leader of this term.
-    fn follow(&mut self, now: Time, leader: MemberId, request: &AppendEntries<A::Entry>) {
+    fn follow(&mut self, now: MonotonicTime, leader: MemberId, request: &AppendEntries<A::Entry>) {
         if self.leader != Some(leader) {
             // The rejection concerned another leader's entries.
             self.integrity.rejection = None;
@@ -177,7 +177,7 @@ impl<A: Application> Raft<A> {
     /// leader can have sent these entries.
     fn append_entries(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         from: MemberId,
         previous: LogIndex,
         entries: Vec<A::Entry>,
@@ -215,7 +215,7 @@ impl<A: Application> Raft<A> {
 
     /// Rejects the leader's entries. The leader repeats them, but the notice is logged only once. The logs may differ
     /// up to `index`: the voters decide which member is corrupt.
-    fn reject_entries(&mut self, now: Time, from: MemberId, index: LogIndex, why: String) {
+    fn reject_entries(&mut self, now: MonotonicTime, from: MemberId, index: LogIndex, why: String) {
         self.comparer().check_divergence(now, index);
         if self.integrity.rejection.as_ref() != Some(&why) {
             let node = self.own_node();

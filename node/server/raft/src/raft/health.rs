@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::feature::FeatureLevel;
 use crate::ids::LogIndex;
@@ -22,11 +22,11 @@ pub(super) struct Health {
     /// A snapshot that ends after this entry would free space in the log.
     pub(super) wants_snapshot_after: Option<LogIndex>,
     /// Since when the disk has completed no write, once that exceeds the minimum election timeout.
-    pub(super) stalled_since: Option<Time>,
+    pub(super) stalled_since: Option<MonotonicTime>,
     /// Since when the replicator cannot execute operations.
-    pub(super) execution_fails_since: Option<Time>,
+    pub(super) execution_fails_since: Option<MonotonicTime>,
     /// Set while this member is unfit to lead. It is the earliest time of its next attempt to hand over.
-    pub(super) unfit_handover: Option<Time>,
+    pub(super) unfit_handover: Option<MonotonicTime>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
     pub(super) has_executor: bool,

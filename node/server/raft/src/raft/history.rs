@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::progress::Progress;
 use super::{Raft, Role};
@@ -33,7 +33,7 @@ pub(super) struct History {
     moved_after: Option<LogIndex>,
     /// The last leader was of a version that hands over to a member with older entries.
     pub(super) leader_hands_over: bool,
-    next_handover: Time,
+    next_handover: MonotonicTime,
 }
 
 impl History {
@@ -42,7 +42,7 @@ impl History {
             start,
             moved_after: None,
             leader_hands_over: false,
-            next_handover: Time(0),
+            next_handover: MonotonicTime(0),
         }
     }
 }
@@ -127,7 +127,7 @@ impl<A: Application> Raft<A> {
 
     /// The voter for whose entries that follower waits. A voter does not wait if nothing can be committed without it, not even the
     /// removal of the holder.
-    pub fn history_holder(&self, now: Time, member: MemberId) -> Option<MemberId> {
+    pub fn history_holder(&self, now: MonotonicTime, member: MemberId) -> Option<MemberId> {
         let holder = self.voter_with_history_for(member)?;
         let peers = &self.leader_state()?.peers;
         let configuration = self.configuration();
@@ -175,7 +175,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Hands over to a voter that has entries which a follower needs, unless that voter would have to hand over again.
-    pub(super) fn hand_over_for_history(&mut self, now: Time) {
+    pub(super) fn hand_over_for_history(&mut self, now: MonotonicTime) {
         let is_due = now >= self.history.next_handover && !self.is_transferring();
         let Some(leading) = self.leading().filter(|_| is_due) else {
             return;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Health};
@@ -27,7 +27,7 @@ pub(super) struct LeaderState {
     /// The progress of every other member, learners included. The leader itself has no record. A removed member keeps its record until it
     /// has been sent the commit of its removal, or has stopped responding.
     pub(super) peers: BTreeMap<MemberId, Progress>,
-    pub(super) heartbeat_due: Time,
+    pub(super) heartbeat_due: MonotonicTime,
     /// Members that have reported a full disk or log.
     pub(super) full_members: BTreeMap<MemberId, Full>,
     /// The smallest reserve of another voter for a full disk, as a weight of entries. It is `usize::MAX` while no voter has reported a
@@ -37,9 +37,9 @@ pub(super) struct LeaderState {
     /// first. It is `usize::MAX` if those entries are no longer all in memory, so that their weight is unknown.
     pub(super) claimed_reserve: usize,
     /// The earliest time at which this leader hands over because its replicator does not execute.
-    pub(super) next_execution_handover: Time,
+    pub(super) next_execution_handover: MonotonicTime,
     /// The earliest time at which this leader hands over because its replicator is away.
-    pub(super) next_replicator_handover: Time,
+    pub(super) next_replicator_handover: MonotonicTime,
     pub(super) planned_transfer: Option<PlannedTransfer>,
     /// The number of the last round that was sent. A round's number is its send time in microseconds, or the previous number plus one if
     /// that is higher. Before the first round, this is the time of the election.
@@ -61,7 +61,7 @@ pub(super) struct Raising {
     /// The level that the delay is for.
     pub(super) level: FeatureLevel,
     /// The end of the delay.
-    pub(super) due: Time,
+    pub(super) due: MonotonicTime,
     /// Whether a command has asked for the level, or the cluster is new.
     pub(super) is_approved: bool,
     /// After the delay, the round in which all members have to confirm their support.
@@ -91,13 +91,13 @@ impl<'a, S: State> Leading<'a, S> {
     }
 
     /// Whether that follower has responded within the maximum election timeout.
-    pub(super) fn responds(&self, now: Time, id: MemberId) -> bool {
+    pub(super) fn responds(&self, now: MonotonicTime, id: MemberId) -> bool {
         self.peer(id)
             .is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
     }
 
     /// Whether that follower holds the log, except for the latest entries.
-    pub(super) fn is_caught_up(&self, now: Time, id: MemberId) -> bool {
+    pub(super) fn is_caught_up(&self, now: MonotonicTime, id: MemberId) -> bool {
         let within = self.config.election_timeout_min;
         self.responds(now, id)
             && self
@@ -121,8 +121,8 @@ impl LeaderState {
         others: impl Iterator<Item = MemberId>,
         last: LogIndex,
         elected_by: ElectedBy,
-        now: Time,
-        heartbeat_due: Time,
+        now: MonotonicTime,
+        heartbeat_due: MonotonicTime,
     ) -> Self {
         Self {
             elected_by,
@@ -173,28 +173,28 @@ impl LeaderState {
     }
 
     /// The earliest time at which any follower is due a message with this commit index, or with entries that were delayed.
-    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
+    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> MonotonicTime {
         let times = self
             .peers
             .values()
             .map(|progress| progress.commit_notice_due(commit));
-        times.min().unwrap_or(Time::NEVER)
+        times.min().unwrap_or(MonotonicTime::NEVER)
     }
 
     /// The number for a round that is sent at `now`.
-    pub(super) fn next_round(&self, now: Time) -> u64 {
+    pub(super) fn next_round(&self, now: MonotonicTime) -> u64 {
         now.0.max(self.round + 1)
     }
 
     /// Records that messages of that round were sent at `now`.
-    pub(super) fn sent_round(&mut self, round: u64, now: Time) {
+    pub(super) fn sent_round(&mut self, round: u64, now: MonotonicTime) {
         self.round = round;
         self.rounds_ahead = self.rounds_ahead.max(round.saturating_sub(now.0));
     }
 
     /// A lower bound on the send time of a round; [`Time`] 0 for [`NO_ROUND`](crate::message::NO_ROUND).
-    pub(super) fn sent_at(&self, round: u64) -> Time {
-        Time(round.saturating_sub(self.rounds_ahead))
+    pub(super) fn sent_at(&self, round: u64) -> MonotonicTime {
+        MonotonicTime(round.saturating_sub(self.rounds_ahead))
     }
 }
 
@@ -205,19 +205,23 @@ impl<A: Application> Raft<A> {
     }
 
     /// When a leader has heard no quorum for the maximum election timeout (check-quorum).
-    pub(super) fn quorum_deadline(&self) -> Time {
-        plant!(self.config.planted, LeaderWithoutQuorum, return Time::NEVER);
+    pub(super) fn quorum_deadline(&self) -> MonotonicTime {
+        plant!(
+            self.config.planted,
+            LeaderWithoutQuorum,
+            return MonotonicTime::NEVER
+        );
         let Some(leader_state) = self.leader_state() else {
-            return Time::NEVER;
+            return MonotonicTime::NEVER;
         };
-        let heard = leader_state.of_quorum(self.configuration(), Time::NEVER, |progress| {
+        let heard = leader_state.of_quorum(self.configuration(), MonotonicTime::NEVER, |progress| {
             progress.acknowledged.at
         });
         heard + self.config.election_timeout_max
     }
 
     /// Steps down, and ends everything that waits for this leader.
-    pub(super) fn step_down(&mut self, now: Time, why: &'static str) {
+    pub(super) fn step_down(&mut self, now: MonotonicTime, why: &'static str) {
         let follower_state = Role::Follower(FollowerState::new(self.log.committed()));
         let Role::Leader(leader_state) = mem::replace(&mut self.role, follower_state) else {
             return;
@@ -250,7 +254,7 @@ impl<A: Application> Raft<A> {
 
     /// Advances the commit index to the highest entry that a quorum has on disk, if it is of the current term (Raft
     /// 5.4.2).
-    pub(super) fn advance_commit(&mut self, now: Time) {
+    pub(super) fn advance_commit(&mut self, now: MonotonicTime) {
         let Some(leader_state) = self.leader_state() else {
             return;
         };

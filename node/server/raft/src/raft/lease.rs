@@ -11,14 +11,14 @@
 //! Only a leadership transfer bypasses this rule. A leader that has sent TimeoutNow has no lease for the rest of its
 //! term, as that message may arrive at any time.
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::leader::Leading;
 use crate::log::State;
 
 impl<S: State> Leading<'_, S> {
     /// When the lease ends; `None` if this leader has not had a lease, or may not use it.
-    pub(super) fn lease_end(&self) -> Option<Time> {
+    pub(super) fn lease_end(&self) -> Option<MonotonicTime> {
         // Before the term's first commit, the leader's commit index may be too low.
         if !self.config.lease_reads || self.state.sent_timeout_now || !self.log.has_commit_in(self.term) {
             return None;
@@ -26,10 +26,10 @@ impl<S: State> Leading<'_, S> {
         // The leader itself votes for no other candidate while it leads.
         let since = self
             .state
-            .of_quorum(self.log.configuration(), Time::NEVER, |progress| {
+            .of_quorum(self.log.configuration(), MonotonicTime::NEVER, |progress| {
                 self.state.sent_at(progress.acknowledged.round)
             });
-        let is_acknowledged = since > Time(0);
+        let is_acknowledged = since > MonotonicTime(0);
         is_acknowledged.then(|| since + self.config.lease())
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{Progress, Raft, Role};
 use crate::application::Application;
@@ -30,7 +30,7 @@ enum Plan {
 impl<A: Application> Raft<A> {
     /// Starts a membership change. The response is [`Effect::MembershipChanged`], once the last configuration of the
     /// change is committed.
-    pub fn change_membership(&mut self, now: Time, change: &MembershipChange) {
+    pub fn change_membership(&mut self, now: MonotonicTime, change: &MembershipChange) {
         self.expire(now);
         let id = change.id;
         let target = match self.plan(now, change) {
@@ -43,7 +43,7 @@ impl<A: Application> Raft<A> {
         self.effects.push(Effect::MembershipChanged(id, target));
     }
 
-    fn plan(&self, now: Time, change: &MembershipChange) -> Result<Plan, ChangeRefusal> {
+    fn plan(&self, now: MonotonicTime, change: &MembershipChange) -> Result<Plan, ChangeRefusal> {
         let Some(leading) = self.leading() else {
             return Err(ChangeRefusal::NotLeader {
                 leader: self.known_leader(),
@@ -91,7 +91,13 @@ impl<A: Application> Raft<A> {
 
     /// Lists a member at the addresses to which it has moved. Does nothing if this member does not lead or cannot change
     /// the configuration now: the member announces its addresses until the configuration lists them.
-    pub fn change_addresses(&mut self, now: Time, id: MemberId, peer_address: &str, client_address: &str) {
+    pub fn change_addresses(
+        &mut self,
+        now: MonotonicTime,
+        id: MemberId,
+        peer_address: &str,
+        client_address: &str,
+    ) {
         self.expire(now);
         if !self.is_leader() || !self.term_has_commit() || self.is_changing() || self.is_transferring() {
             return;
@@ -134,7 +140,7 @@ impl<A: Application> Raft<A> {
         progress.is_some_and(|progress| progress.match_index >= self.configuration().version)
     }
 
-    fn begin_change(&mut self, now: Time, id: RequestId, target: &Configuration) {
+    fn begin_change(&mut self, now: MonotonicTime, id: RequestId, target: &Configuration) {
         self.notice(Notice::MembershipChangeStarted {
             node: self.own_node(),
             before: Roster::of(self.configuration()),
@@ -162,7 +168,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Appends a configuration, which takes effect at once: new members receive the log from now on.
-    fn append_configuration(&mut self, now: Time, configuration: Configuration) {
+    fn append_configuration(&mut self, now: MonotonicTime, configuration: Configuration) {
         let members: Vec<MemberId> = configuration.members().iter().map(|member| member.id).collect();
         let last = self.append_control(Control::Configuration(configuration));
         let me = self.config.id;
@@ -177,7 +183,7 @@ impl<A: Application> Raft<A> {
 
     /// Continues the open change, even if an earlier leader began it, after the commit index has advanced from
     /// `before`.
-    pub(super) fn advance_membership(&mut self, now: Time, before: LogIndex) {
+    pub(super) fn advance_membership(&mut self, now: MonotonicTime, before: LogIndex) {
         let configuration = self.configuration();
         let version = configuration.version;
         if version > self.log.committed() {
@@ -229,7 +235,7 @@ impl<A: Application> Raft<A> {
 
     /// Drops removed members that know that their removal is committed, or that do not respond. Until then the leader
     /// sends them the log, so that they learn of their removal and stop campaigning.
-    pub(super) fn drop_removed_members(&mut self, now: Time) {
+    pub(super) fn drop_removed_members(&mut self, now: MonotonicTime) {
         let commit = self.log.committed();
         let version = self.configuration().version;
         let within = self.config.election_timeout_max;

@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
 use crate::application::{Application, EffectOf, MessageOf};
@@ -133,7 +133,7 @@ impl<A: Application> Raft<A> {
         hard_state: HardState,
         mut log: Log<A::State>,
         random: ChaCha8Rng,
-        now: Time,
+        now: MonotonicTime,
     ) -> Self {
         // Everything that a snapshot covers is committed, even if the hard state has an older commit index.
         log.commit_to(hard_state.commit.min(log.last().index).max(log.committed()));
@@ -225,7 +225,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// When this member last heard a leader, or started.
-    pub fn leader_heard_at(&self) -> Option<Time> {
+    pub fn leader_heard_at(&self) -> Option<MonotonicTime> {
         self.timer.leader_heard_at
     }
 
@@ -276,7 +276,7 @@ impl<A: Application> Raft<A> {
 
     /// Whether there is a live leader: this member leads with a recent quorum, or has heard the leader within the
     /// maximum election timeout. Readiness depends on it.
-    pub fn has_live_leader(&self, now: Time) -> bool {
+    pub fn has_live_leader(&self, now: MonotonicTime) -> bool {
         if self.is_leader() {
             return self.term_has_commit() && now < self.quorum_deadline();
         }
@@ -288,13 +288,13 @@ impl<A: Application> Raft<A> {
     }
 
     /// Whether this member leads and holds a lease at `now`, so that no other member can have been elected yet.
-    pub fn has_lease(&self, now: Time) -> bool {
+    pub fn has_lease(&self, now: MonotonicTime) -> bool {
         let end = self.leading().and_then(|leading| leading.lease_end());
         end.is_some_and(|end| now < end)
     }
 
     /// Whether that member holds this leader's log, except for the latest entries.
-    pub fn is_caught_up(&self, now: Time, id: MemberId) -> bool {
+    pub fn is_caught_up(&self, now: MonotonicTime, id: MemberId) -> bool {
         self.leading()
             .is_some_and(|leading| leading.is_caught_up(now, id))
     }
@@ -311,7 +311,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// When [`Raft::tick`] is due.
-    pub fn deadline(&self) -> Time {
+    pub fn deadline(&self) -> MonotonicTime {
         let by_role = match &self.role {
             Role::Leader(leader_state) => leader_state
                 .heartbeat_due
@@ -319,24 +319,26 @@ impl<A: Application> Raft<A> {
                 .min(self.quorum_deadline())
                 .min(self.disk_behind_deadline()),
             _ if self.may_campaign() => self.timer.deadline,
-            _ => Time::NEVER,
+            _ => MonotonicTime::NEVER,
         };
         let transfer = self
             .transfer
             .as_ref()
-            .map_or(Time::NEVER, |transfer| transfer.deadline);
+            .map_or(MonotonicTime::NEVER, |transfer| transfer.deadline);
         let read = self
             .reads
             .asked
             .values()
             .copied()
             .min()
-            .map_or(Time::NEVER, |since| since + self.config.election_timeout_max);
+            .map_or(MonotonicTime::NEVER, |since| {
+                since + self.config.election_timeout_max
+            });
         by_role.min(transfer).min(read).min(self.stall_deadline())
     }
 
     /// Handles all timeouts that are due.
-    pub fn tick(&mut self, now: Time) {
+    pub fn tick(&mut self, now: MonotonicTime) {
         self.expire(now);
         let heartbeat_interval = self.config.heartbeat_interval;
         match &mut self.role {
@@ -360,7 +362,7 @@ impl<A: Application> Raft<A> {
 
     /// Applies expired timeouts. Every event calls this first: after a suspension of the process, a leader must not act
     /// on leadership that has expired meanwhile.
-    pub fn expire(&mut self, now: Time) {
+    pub fn expire(&mut self, now: MonotonicTime) {
         if now >= self.quorum_deadline() {
             self.step_down(now, "no majority answered within the maximum election timeout");
         }
@@ -370,7 +372,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Handles a message. The runtime has rejected messages for other members and from other clusters.
-    pub fn message(&mut self, now: Time, message: MessageOf<A>) {
+    pub fn message(&mut self, now: MonotonicTime, message: MessageOf<A>) {
         self.expire(now);
         assert_eq!(
             message.to, self.config.id,
@@ -406,7 +408,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// All writes through that ticket are on disk.
-    pub fn persisted(&mut self, now: Time, ticket: Ticket) {
+    pub fn persisted(&mut self, now: MonotonicTime, ticket: Ticket) {
         self.durability.complete(ticket, now);
         self.end_disk_stall(now);
         self.expire(now);
@@ -434,7 +436,7 @@ impl<A: Application> Raft<A> {
 
     /// Reports whether the disk is full. A leader with a full disk hands over to a member with free space, and rejects
     /// proposals until then.
-    pub fn set_disk_full(&mut self, now: Time, full: bool) {
+    pub fn set_disk_full(&mut self, now: MonotonicTime, full: bool) {
         self.expire(now);
         self.health.full.disk = full;
         self.hand_over_if_impaired(now);
@@ -442,7 +444,7 @@ impl<A: Application> Raft<A> {
 
     /// Reports whether the log has reached its limit and cannot be compacted. A leader with a full log hands over to a
     /// member with free space, and rejects proposals until then.
-    pub fn set_log_full(&mut self, now: Time, full: bool) {
+    pub fn set_log_full(&mut self, now: MonotonicTime, full: bool) {
         self.expire(now);
         self.health.full.log = full;
         self.hand_over_if_impaired(now);
@@ -461,13 +463,13 @@ impl<A: Application> Raft<A> {
 
     /// Reports since when the own replicator cannot execute operations; `None` while it can. After a while, a leader hands
     /// over to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
-    pub fn set_execution_failure(&mut self, since: Option<Time>) {
+    pub fn set_execution_failure(&mut self, since: Option<MonotonicTime>) {
         self.health.execution_fails_since = since;
     }
 
     /// Reports whether the failure of execution is known to be this member's own. A leader then hands over at once, without the usual
     /// delays that keep leadership from going round in circles.
-    pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
+    pub fn set_unfit_to_lead(&mut self, now: MonotonicTime, is_unfit: bool) {
         self.health.unfit_handover = is_unfit.then(|| self.health.unfit_handover.unwrap_or(now));
     }
 
@@ -500,7 +502,7 @@ impl<A: Application> Raft<A> {
 
     /// Takes the running hash that was read from disk for [`Effect::ReadHash`]. `member` has asked for the comparison and sent `theirs`,
     /// and `own` is the hash that was read.
-    pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
+    pub fn hash_read(&mut self, now: MonotonicTime, member: MemberId, theirs: Comparison, own: u64) {
         self.expire(now);
         // The log may have been truncated meanwhile.
         if self.log.term_at(theirs.position.index) == Some(theirs.position.term) {
@@ -509,7 +511,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Returns the effects of all events since the last flush. The more events, the larger the batches.
-    pub fn flush(&mut self, now: Time) -> Vec<EffectOf<A>> {
+    pub fn flush(&mut self, now: MonotonicTime) -> Vec<EffectOf<A>> {
         let last = self.log.operation_index_at(self.log.last().index);
         self.load.observe(now, last);
         self.broadcast(now);
@@ -551,7 +553,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Turns everything that is unwritten into one write.
-    fn persist(&mut self, now: Time) {
+    fn persist(&mut self, now: MonotonicTime) {
         if self.unwritten.is_empty() {
             return;
         }
@@ -578,7 +580,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// A member that sees a higher term becomes a follower in it (Raft 5.1).
-    fn observe_term(&mut self, now: Time, term: Term) {
+    fn observe_term(&mut self, now: MonotonicTime, term: Term) {
         if term <= self.term {
             return;
         }

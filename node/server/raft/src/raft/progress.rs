@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::health::EXECUTION_FAILURE_TIMEOUT;
 use crate::feature::{FeatureLevel, Supports};
@@ -90,7 +90,7 @@ pub struct Acknowledged {
     /// [`NO_ROUND`] until the follower has acknowledged a round of this leader.
     pub(super) round: u64,
     /// The send time of that round, and never in the future. Before the first round, it is the time when the record was created.
-    pub at: Time,
+    pub at: MonotonicTime,
 }
 
 /// A follower's description of itself in its latest response. All fields are `None` or `false` until it has responded to this leader.
@@ -118,7 +118,7 @@ pub struct ExecutionReports {
     /// Whether the latest response says that the replicator cannot execute operations.
     pub fails: bool,
     /// The time of the last response that said so.
-    failed_at: Option<Time>,
+    failed_at: Option<MonotonicTime>,
     /// Whether the latest response came within [`EXECUTION_FAILURE_TIMEOUT`] after `failed_at`, so that the replicator may fail again soon.
     failed_lately: bool,
 }
@@ -140,11 +140,11 @@ pub(super) struct Pacing {
     /// The commit index in the last message: at most that of the leader.
     pub(super) commit_sent: LogIndex,
     /// Until this time, a later commit index gets no message of its own.
-    pub(super) next_commit_notice: Time,
+    pub(super) next_commit_notice: MonotonicTime,
     /// Whether the last commit was reached without this follower. Only then may its entries wait.
     pub(super) is_outside_quorum: bool,
     /// Entries wait no longer than until this time.
-    pub(super) next_entries: Time,
+    pub(super) next_entries: MonotonicTime,
     /// Whether the last flush held back entries.
     entries_wait: bool,
 }
@@ -176,13 +176,13 @@ pub(super) enum PendingSend {
 #[derive(Debug, Clone, Copy, Default)]
 struct CatchUp {
     /// The last index and the start time of the current stage; `None` if the follower had the whole log at its latest response.
-    stage: Option<(LogIndex, Time)>,
+    stage: Option<(LogIndex, MonotonicTime)>,
     caught_up: bool,
 }
 
 impl Progress {
     /// A new follower. The leader assumes that it responded just now and holds the whole log.
-    pub(super) fn new(last: LogIndex, now: Time) -> Self {
+    pub(super) fn new(last: LogIndex, now: MonotonicTime) -> Self {
         Self {
             match_index: LogIndex(0),
             next_index: last + 1,
@@ -276,7 +276,7 @@ impl Progress {
 
     /// Whether the follower has acknowledged a round that was sent less than `within` ago. The time at which its response arrived does not
     /// count.
-    pub fn is_responsive(&self, now: Time, within: Duration) -> bool {
+    pub fn is_responsive(&self, now: MonotonicTime, within: Duration) -> bool {
         self.has_answered() && now < self.acknowledged.at + within
     }
 
@@ -286,7 +286,7 @@ impl Progress {
     }
 
     /// Whether it holds the leader's log, except for entries appended within that time (thesis 4.2.1).
-    pub fn is_caught_up(&self, now: Time, within: Duration) -> bool {
+    pub fn is_caught_up(&self, now: MonotonicTime, within: Duration) -> bool {
         let CatchUp { stage, caught_up } = self.catch_up;
         caught_up && stage.is_none_or(|(_, since)| now - since <= within)
     }
@@ -304,7 +304,7 @@ impl Progress {
     }
 
     /// Takes the follower's report on whether its replicator fails to execute.
-    pub(super) fn report_execution(&mut self, fails: bool, now: Time) {
+    pub(super) fn report_execution(&mut self, fails: bool, now: MonotonicTime) {
         if fails {
             self.execution.failed_at = Some(now);
         }
@@ -316,7 +316,7 @@ impl Progress {
     }
 
     /// Updates the stage of catching up after a response; the leader's log ends at `last`.
-    pub(super) fn update_catch_up(&mut self, last: LogIndex, now: Time, within: Duration) {
+    pub(super) fn update_catch_up(&mut self, last: LogIndex, now: MonotonicTime, within: Duration) {
         let CatchUp { stage, caught_up } = &mut self.catch_up;
         match *stage {
             Some((end, _)) if self.match_index < end => return,
@@ -361,7 +361,7 @@ impl Progress {
 
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
-    pub(super) fn delay_entries(&mut self, log: &Log<impl State>, now: Time) -> bool {
+    pub(super) fn delay_entries(&mut self, log: &Log<impl State>, now: MonotonicTime) -> bool {
         let has_message =
             self.outbox.pending_send != PendingSend::Nothing || !self.outbox.read_answers.is_empty();
         self.pacing.entries_wait = self.pacing.is_outside_quorum
@@ -374,13 +374,13 @@ impl Progress {
     }
 
     /// When a message is due that carries this commit index, or delayed entries.
-    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
+    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> MonotonicTime {
         if self.pacing.entries_wait {
             self.pacing.next_entries.min(self.pacing.next_commit_notice)
         } else if self.is_pipelining() && self.pacing.commit_sent < commit {
             self.pacing.next_commit_notice
         } else {
-            Time::NEVER
+            MonotonicTime::NEVER
         }
     }
 
@@ -427,9 +427,9 @@ impl Progress {
     }
 
     /// The follower acknowledged a round. The round and its send time never decrease.
-    pub(super) fn acknowledge_round(&mut self, round: u64, now: Time) {
+    pub(super) fn acknowledge_round(&mut self, round: u64, now: MonotonicTime) {
         self.acknowledged.round = self.acknowledged.round.max(round);
-        self.acknowledged.at = self.acknowledged.at.max(Time(round).min(now));
+        self.acknowledged.at = self.acknowledged.at.max(MonotonicTime(round).min(now));
     }
 
     /// The follower's log matches through `received`, and through `match_index` on disk.
@@ -517,7 +517,7 @@ mod tests {
 
     #[test]
     fn t4_2_1_rounds_of_catching_up_get_shorter() {
-        let at = |millis: u64| Time(millis * 1_000);
+        let at = |millis: u64| MonotonicTime(millis * 1_000);
         let limit = Duration::from_secs(1);
         let mut progress = Progress::new(LogIndex(0), at(0));
         let mut answer = |match_index, last, millis| {

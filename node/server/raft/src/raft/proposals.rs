@@ -1,7 +1,7 @@
 //! The methods by which an application appends entries. The application decides which entries to append. Unless it limits them in another
 //! way, it first has to ask [`Raft::pause`], [`Raft::shortage`] and [`Raft::memory_left`].
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{Raft, Role, Shortage};
 use crate::application::Application;
@@ -79,21 +79,21 @@ impl<A: Application> Raft<A> {
     /// Until when the runtime should keep proposals from this leader, if at all: for the level of a new cluster, until a raise is
     /// committed, or until a quorum has reported whether its disks are full. `None` means that proposals need not wait. `Time::NEVER` means
     /// that they wait for an event and not for a time, so the runtime has to ask again after other events.
-    pub fn proposals_wait_until(&self, now: Time) -> Option<Time> {
+    pub fn proposals_wait_until(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         if self.leading()?.awaits_reserves() || self.is_raising() {
-            return Some(Time::NEVER);
+            return Some(MonotonicTime::NEVER);
         }
         self.founding_until(now)
     }
 
     /// Why this leader rejects proposals for lack of space, if it does.
-    pub fn shortage(&self, now: Time) -> Option<Shortage> {
+    pub fn shortage(&self, now: MonotonicTime) -> Option<Shortage> {
         self.leading()?.shortage(now)
     }
 
     /// Whether this leader's followers have space for entries that can wait, and that must leave space for proposals. The runtime
     /// knows how full the own log is.
-    pub fn has_spare_space(&self, now: Time) -> bool {
+    pub fn has_spare_space(&self, now: MonotonicTime) -> bool {
         self.leading().is_some_and(|leading| leading.has_spare_space(now))
     }
 

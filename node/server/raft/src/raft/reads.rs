@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{Raft, Role};
 use crate::application::Application;
@@ -40,7 +40,7 @@ pub struct ReadCounts {
 #[derive(Debug, Default)]
 pub(super) struct OwnReads {
     /// Its pending ReadIndex requests to the leader, with the time of each.
-    pub(super) asked: BTreeMap<RequestId, Time>,
+    pub(super) asked: BTreeMap<RequestId, MonotonicTime>,
     pub(super) counts: ReadCounts,
 }
 
@@ -73,7 +73,7 @@ impl LeaderReads {
 
 impl<A: Application> Raft<A> {
     /// Requests the read index for a linearizable read. The response is [`Effect::ReadReady`].
-    pub fn read_index(&mut self, now: Time, id: RequestId) {
+    pub fn read_index(&mut self, now: MonotonicTime, id: RequestId) {
         self.expire(now);
         if self.is_leader() {
             self.start_read(now, Reader::Local(id));
@@ -96,13 +96,13 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    pub(super) fn handle_read_request(&mut self, now: Time, from: MemberId, id: u64) {
+    pub(super) fn handle_read_request(&mut self, now: MonotonicTime, from: MemberId, id: u64) {
         self.start_read(now, Reader::Remote(from, id));
     }
 
     /// Starts a read that was requested before `now`. A lease that is valid at `now` proves that no other leader had
     /// committed anything by then; it may expire before the response arrives.
-    fn start_read(&mut self, now: Time, reader: Reader) {
+    fn start_read(&mut self, now: MonotonicTime, reader: Reader) {
         let ready = self.term_has_commit();
         plant!(self.config.planted, ReadBeforeCommit, let ready = true);
         let index = self.log.committed_operations();
@@ -129,7 +129,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Starts the reads that waited for the term's first commit.
-    pub(super) fn start_waiting_reads(&mut self, now: Time) {
+    pub(super) fn start_waiting_reads(&mut self, now: MonotonicTime) {
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -215,7 +215,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Rejects reads that have waited for the maximum election timeout, as requests and responses may get lost.
-    pub(super) fn expire_reads(&mut self, now: Time) {
+    pub(super) fn expire_reads(&mut self, now: MonotonicTime) {
         let limit = self.config.election_timeout_max;
         self.reads.asked.retain(|&id, &mut since| {
             let is_expired = now >= since + limit;

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::progress::{PendingSend, Progress, Reported};
 use super::{Raft, Role, message_to};
@@ -34,7 +34,7 @@ impl<A: Application> Sender<'_, A> {
     /// has the entries of the previous message of this flush, which the next follower usually needs as well.
     fn send_next(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         round: u64,
         paused: bool,
         shared: &mut Option<Arc<Vec<A::Entry>>>,
@@ -96,7 +96,7 @@ impl<A: Application> Sender<'_, A> {
         true
     }
 
-    fn send_entries(&mut self, now: Time, round: u64, entries: Arc<Vec<A::Entry>>) {
+    fn send_entries(&mut self, now: MonotonicTime, round: u64, entries: Arc<Vec<A::Entry>>) {
         let commit = self.log.committed();
         let minimum = self.config.election_timeout_min;
         let progress = &mut *self.progress;
@@ -175,7 +175,7 @@ impl<A: Application> Raft<A> {
 
     /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to
     /// reads.
-    pub(super) fn broadcast(&mut self, now: Time) {
+    pub(super) fn broadcast(&mut self, now: MonotonicTime) {
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -215,7 +215,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Takes entries that were read from disk for [`Effect::ReadEntries`].
-    pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<A::Entry>) {
+    pub fn entries_read(&mut self, now: MonotonicTime, member: MemberId, entries: Vec<A::Entry>) {
         self.expire(now);
         let start = *self.history_start();
         let Role::Leader(leader_state) = &mut self.role else {
@@ -272,7 +272,7 @@ impl<A: Application> Raft<A> {
 
     pub(super) fn handle_append_entries_response(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         from: MemberId,
         response: AppendEntriesResponse,
     ) {
@@ -374,7 +374,12 @@ impl<A: Application> Raft<A> {
 }
 
 /// Whether the follower has requested a snapshot, and the leader should answer now. The leader's snapshot covers the entries up to `base`.
-fn is_requested_snapshot_due(progress: &Progress, base: LogIndex, now: Time, config: &Config) -> bool {
+fn is_requested_snapshot_due(
+    progress: &Progress,
+    base: LogIndex,
+    now: MonotonicTime,
+    config: &Config,
+) -> bool {
     let reported = &progress.reported;
     let Some(after) = reported.wants_snapshot_after else {
         return false;

@@ -4,7 +4,7 @@
 //! of entries beyond those that it has acknowledged, and then the writes of many elections. Invariant: a leader accepts a proposal only
 //! while the entries that a quorum of such members has not acknowledged weigh less than the smallest reserve of a voter.
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::Capacity;
 use super::leader::Leading;
@@ -46,7 +46,7 @@ impl<S: State> Leading<'_, S> {
     }
 
     /// The weight of the committed entries that a quorum of members with space lacks. The own disk has the log through `persisted`.
-    pub(super) fn claimed_reserve(&self, now: Time, persisted: LogIndex) -> usize {
+    pub(super) fn claimed_reserve(&self, now: MonotonicTime, persisted: LogIndex) -> usize {
         // If no quorum has space, all proposals are refused.
         if !self.state.full_members.values().any(|full| full.disk) || !self.quorum_has_space(now) {
             return 0;

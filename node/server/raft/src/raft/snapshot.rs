@@ -2,7 +2,7 @@
 //! continues from a snapshot. The runtime transfers the data, apart from the heartbeats; this module decides which follower
 //! needs a snapshot and how that changes its log.
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
 use super::{Raft, Role, TERM_MAX};
@@ -43,7 +43,7 @@ pub enum Installed {
 
 impl<A: Application> Raft<A> {
     /// Updates the term from a source other than a [`crate::message::Message`], such as a snapshot stream.
-    pub fn observe_peer_term(&mut self, now: Time, term: Term) {
+    pub fn observe_peer_term(&mut self, now: MonotonicTime, term: Term) {
         self.expire(now);
         if term <= TERM_MAX {
             self.observe_term(now, term);
@@ -77,7 +77,7 @@ impl<A: Application> Raft<A> {
     /// it. `None` if the snapshot is not needed.
     ///
     /// Other entries stay: a leader may have counted them, and the snapshot is not on disk yet.
-    pub fn prepare_snapshot(&mut self, now: Time, position: LogPosition) -> Option<Ticket> {
+    pub fn prepare_snapshot(&mut self, now: MonotonicTime, position: LogPosition) -> Option<Ticket> {
         self.expire(now);
         if !self.accepts_snapshot(position.index) {
             return None;
@@ -104,7 +104,7 @@ impl<A: Application> Raft<A> {
     /// that are no longer in memory are not compared.
     pub fn snapshot_installed(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         position: LogPosition,
         replicated_state: Replicated<A>,
     ) -> Result<Installed, SnapshotConflict> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -17,12 +17,12 @@ const TIME_LEFT_DIVISOR: u32 = 2;
 #[derive(Debug)]
 pub(super) struct ElectionTimer {
     random: ChaCha8Rng,
-    pub(super) deadline: Time,
+    pub(super) deadline: MonotonicTime,
     /// An outdated candidate has shortened the timeout. Doing that repeatedly would split votes.
     is_halved: bool,
     /// When this member last heard a leader. After a restart this is the start time, as it may have heard a leader
     /// just before; a member that has never been in any term has heard none.
-    pub(super) leader_heard_at: Option<Time>,
+    pub(super) leader_heard_at: Option<MonotonicTime>,
     /// The largest minimum election timeout that a leader has stated.
     pub(super) leader_timeout_min: Duration,
     /// The write that persists `leader_timeout_min`.
@@ -33,12 +33,12 @@ impl ElectionTimer {
     /// A timer that has yet to be [reset](Self::reset).
     pub(super) fn new(
         random: ChaCha8Rng,
-        leader_heard_at: Option<Time>,
+        leader_heard_at: Option<MonotonicTime>,
         leader_timeout_min: Duration,
     ) -> Self {
         Self {
             random,
-            deadline: Time::NEVER,
+            deadline: MonotonicTime::NEVER,
             is_halved: false,
             leader_heard_at,
             leader_timeout_min: leader_timeout_min.min(ELECTION_TIMEOUT_MAX),
@@ -46,7 +46,7 @@ impl ElectionTimer {
         }
     }
 
-    pub(super) fn reset(&mut self, now: Time, config: &Config) {
+    pub(super) fn reset(&mut self, now: MonotonicTime, config: &Config) {
         let low = config.election_timeout_min;
         let high = config.election_timeout_max;
         let spread = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX - 1);
@@ -57,7 +57,7 @@ impl ElectionTimer {
     }
 
     /// Halves the time that is left, once after each reset.
-    pub(super) fn halve(&mut self, now: Time) {
+    pub(super) fn halve(&mut self, now: MonotonicTime) {
         if now < self.deadline && !self.is_halved {
             self.is_halved = true;
             self.deadline = now + (self.deadline - now) / TIME_LEFT_DIVISOR;
@@ -65,7 +65,7 @@ impl ElectionTimer {
     }
 
     /// Whether this member has recently heard a leader, possibly before a restart.
-    pub(super) fn ignores_candidates(&self, now: Time, config: &Config) -> bool {
+    pub(super) fn ignores_candidates(&self, now: MonotonicTime, config: &Config) -> bool {
         self.leader_heard_at
             .is_some_and(|at| now < at + self.vote_timeout(config))
     }

@@ -5,7 +5,7 @@
 //! Transfers because of a disk do not wait for that.
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{Raft, Role};
 use crate::application::Application;
@@ -25,7 +25,7 @@ pub(super) struct Transfer {
     id: Option<RequestId>,
     pub(super) target: MemberId,
     timeout_now_sent: bool,
-    pub(super) deadline: Time,
+    pub(super) deadline: MonotonicTime,
 }
 
 /// A transfer that the leader has decided on, and that waits for the runtime.
@@ -38,7 +38,7 @@ pub(super) struct PlannedTransfer {
 impl<A: Application> Raft<A> {
     /// Transfers leadership to that node, or to the voter with the highest match index. The response is
     /// [`Effect::Transferred`]. A transfer is given up after the minimum election timeout.
-    pub fn transfer_leadership(&mut self, now: Time, id: RequestId, node: Option<NodeNumber>) {
+    pub fn transfer_leadership(&mut self, now: MonotonicTime, id: RequestId, node: Option<NodeNumber>) {
         self.expire(now);
         match self.choose_target(node) {
             Ok(target) if target == self.config.id => self.effects.push(Effect::Transferred(id, Ok(target))),
@@ -66,7 +66,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Begins the planned transfer, if there is one, and no other has begun meanwhile.
-    pub fn begin_planned_transfer(&mut self, now: Time) {
+    pub fn begin_planned_transfer(&mut self, now: MonotonicTime) {
         self.expire(now);
         let Role::Leader(leader_state) = &mut self.role else {
             return;
@@ -82,7 +82,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Hands over to `target`: at once, or when the runtime is prepared.
-    pub(super) fn plan_transfer(&mut self, now: Time, target: MemberId, why: &'static str) {
+    pub(super) fn plan_transfer(&mut self, now: MonotonicTime, target: MemberId, why: &'static str) {
         if !self.health.prepares_transfers {
             self.start_transfer(now, None, target, Some(why));
         } else if let Role::Leader(leader_state) = &mut self.role {
@@ -94,7 +94,7 @@ impl<A: Application> Raft<A> {
     /// reason for the notice.
     pub(super) fn start_transfer(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: Option<RequestId>,
         target: MemberId,
         why: Option<&'static str>,
@@ -120,7 +120,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Gives up leadership after the committed configuration has removed this member as a voter (Raft 6).
-    pub(super) fn resign(&mut self, now: Time) {
+    pub(super) fn resign(&mut self, now: MonotonicTime) {
         match self.choose_target(None) {
             Ok(target) => self.plan_transfer(now, target, RESIGNED),
             Err(_) => self.hand_over(now, RESIGNED),
@@ -128,7 +128,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Hands over to the best voter without an election timeout, or steps down if there is none.
-    pub(super) fn hand_over(&mut self, now: Time, why: &'static str) {
+    pub(super) fn hand_over(&mut self, now: MonotonicTime, why: &'static str) {
         match self.choose_target(None) {
             Ok(target) => self.start_transfer(now, None, target, Some(why)),
             // The transfer in progress has the same result.
@@ -176,9 +176,9 @@ impl<A: Application> Raft<A> {
     }
 
     /// The earliest acknowledgement that counts as recent.
-    fn oldest_recent_acknowledgement(&self, heartbeat_due: Time) -> Time {
+    fn oldest_recent_acknowledgement(&self, heartbeat_due: MonotonicTime) -> MonotonicTime {
         let span = self.config.heartbeat_interval.saturating_mul(RECENT_HEARTBEATS);
-        Time(
+        MonotonicTime(
             heartbeat_due
                 .0
                 .saturating_sub(u64::try_from(span.as_micros()).unwrap_or(u64::MAX)),
@@ -213,7 +213,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Handles TimeoutNow: the leader asks this member to campaign.
-    pub(super) fn handle_timeout_now(&mut self, now: Time, from: MemberId, term: Term) {
+    pub(super) fn handle_timeout_now(&mut self, now: MonotonicTime, from: MemberId, term: Term) {
         let by_leader = term == self.term && self.leader == Some(from);
         if by_leader && matches!(self.role, Role::Follower(_)) && self.may_campaign() && !self.disk_stalled()
         {
@@ -240,7 +240,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Gives up a transfer whose target has not taken over in time, so that the leader accepts proposals again.
-    pub(super) fn expire_transfer(&mut self, now: Time) {
+    pub(super) fn expire_transfer(&mut self, now: MonotonicTime) {
         if let Some(transfer) = self.transfer.take_if(|transfer| now >= transfer.deadline) {
             self.answer_transfer(transfer.id, Err(TransferRefusal::TimedOut));
             if self.is_leader_without_vote() {

@@ -8,7 +8,7 @@
 //! member whose replicator does. If all fail, for example at the same operation, the leader stays.
 
 use raftlog_planted::plant;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Shortage};
 use super::leader::Leading;
@@ -34,32 +34,36 @@ impl<A: Application> Raft<A> {
 
     /// Since when the oldest entries that this member's disk has not written have been committed, as a quorum's disks
     /// were faster. A leader then hands over, and steps down once this exceeds the maximum election timeout.
-    pub fn disk_behind_since(&self) -> Option<Time> {
+    pub fn disk_behind_since(&self) -> Option<MonotonicTime> {
         self.durability.committed_unwritten_since()
     }
 
     /// When pending writes count as a stall.
-    pub(super) fn stall_deadline(&self) -> Time {
+    pub(super) fn stall_deadline(&self) -> MonotonicTime {
         match (self.health.stalled_since, self.durability.waiting_since()) {
             (None, Some(since)) => since + self.config.election_timeout_min,
-            _ => Time::NEVER,
+            _ => MonotonicTime::NEVER,
         }
     }
 
     /// When a leader with a lagging disk acts next: hands over, tries again, or steps down.
-    pub(super) fn disk_behind_deadline(&self) -> Time {
-        plant!(self.config.planted, StalledLeaderStays, return Time::NEVER);
+    pub(super) fn disk_behind_deadline(&self) -> MonotonicTime {
+        plant!(
+            self.config.planted,
+            StalledLeaderStays,
+            return MonotonicTime::NEVER
+        );
         let timeout = if self.is_transferring() {
             self.config.election_timeout_max
         } else {
             self.config.election_timeout_min
         };
         self.disk_behind_since()
-            .map_or(Time::NEVER, |since| since + timeout)
+            .map_or(MonotonicTime::NEVER, |since| since + timeout)
     }
 
     /// Notices a stall of the disk, and lets a leader whose disk lags hand over or step down.
-    pub(super) fn watch_disk(&mut self, now: Time) {
+    pub(super) fn watch_disk(&mut self, now: MonotonicTime) {
         if now >= self.stall_deadline() {
             self.health.stalled_since = self.durability.waiting_since();
             self.notice(Notice::DiskStalled {
@@ -80,7 +84,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// Ends a stall after the disk has completed a write.
-    pub(super) fn end_disk_stall(&mut self, now: Time) {
+    pub(super) fn end_disk_stall(&mut self, now: MonotonicTime) {
         if let Some(since) = self.health.stalled_since.take() {
             self.notice(Notice::DiskRecovered {
                 node: self.own_node(),
@@ -92,7 +96,7 @@ impl<A: Application> Raft<A> {
     /// Hands leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a
     /// member whose replicator does not execute to a member whose replicator does, or to a member with entries that a
     /// follower needs. Repeated with every heartbeat.
-    pub(super) fn hand_over_if_impaired(&mut self, now: Time) {
+    pub(super) fn hand_over_if_impaired(&mut self, now: MonotonicTime) {
         let Some(leading) = self.leading() else { return };
         let target = || {
             self.choose_target(None)
@@ -128,7 +132,7 @@ impl<A: Application> Raft<A> {
     ///
     /// Leadership cannot go round in circles: a successor whose executor fails is chosen only if its replicator is connected and the own is
     /// not.
-    pub fn hand_over_for_replicator(&mut self, now: Time) {
+    pub fn hand_over_for_replicator(&mut self, now: MonotonicTime) {
         self.expire(now);
         let is_due = |leading: &Leading<'_, A::State>| now >= leading.state.next_replicator_handover;
         let Some(leading) = self.leading().filter(is_due) else {
@@ -157,7 +161,7 @@ impl<A: Application> Raft<A> {
 
     /// Updates the claim on the reserves: the weight of the committed entries that a quorum of members with space still lacks. It is due
     /// whenever the commit index or a match index may have advanced.
-    pub(super) fn count_claims_on_reserves(&mut self, now: Time) {
+    pub(super) fn count_claims_on_reserves(&mut self, now: MonotonicTime) {
         let claimed = self
             .leading()
             .map(|leading| leading.claimed_reserve(now, self.persisted_index()));
@@ -171,7 +175,7 @@ impl<S: State> Leading<'_, S> {
     /// The reason why this leader rejects proposals for lack of space, if it does: its own disk or log is full; no
     /// quorum has space; or the remaining members with space do not keep up, so that a follower with a full log would
     /// have to store new entries.
-    pub(super) fn shortage(&self, now: Time) -> Option<Shortage> {
+    pub(super) fn shortage(&self, now: MonotonicTime) -> Option<Shortage> {
         let own = self.health.full.shortage();
         let full_members = &self.state.full_members;
         if own.is_some() || full_members.is_empty() {
@@ -192,7 +196,7 @@ impl<S: State> Leading<'_, S> {
     /// because its disk is slow or it has just restarted, does not count for that quorum. A follower that keeps its
     /// whole log needs all entries anyway, and can use a snapshot only once it has them. A follower whose replicator must execute every
     /// operation is not left behind as long as it responds.
-    pub(super) fn is_paused_while_full(&self, now: Time, id: MemberId) -> bool {
+    pub(super) fn is_paused_while_full(&self, now: MonotonicTime, id: MemberId) -> bool {
         let full = self.full(id);
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
         full.log
@@ -203,7 +207,7 @@ impl<S: State> Leading<'_, S> {
     }
 
     /// Whether proposals are accepted, and no follower's log is so nearly full that this may end soon.
-    pub(super) fn has_spare_space(&self, now: Time) -> bool {
+    pub(super) fn has_spare_space(&self, now: MonotonicTime) -> bool {
         let has_spare_space = |id| {
             self.has_space(now, id)
                 && self
@@ -219,23 +223,23 @@ impl<S: State> Leading<'_, S> {
             && !self.state.peers.iter().any(must_execute_all)
     }
 
-    pub(super) fn quorum_has_space(&self, now: Time) -> bool {
+    pub(super) fn quorum_has_space(&self, now: MonotonicTime) -> bool {
         self.log.configuration().is_quorum(|id| self.has_space(now, id))
     }
 
     /// Whether that member has space on its disk and in its log. A follower that does not respond counts as full.
-    pub(super) fn has_space(&self, now: Time, id: MemberId) -> bool {
+    pub(super) fn has_space(&self, now: MonotonicTime, id: MemberId) -> bool {
         if id == self.config.id {
             return self.health.full.shortage().is_none();
         }
         !self.state.full_members.contains_key(&id) && self.responds(now, id)
     }
 
-    fn is_execution_handover_due(&self, now: Time) -> bool {
+    fn is_execution_handover_due(&self, now: MonotonicTime) -> bool {
         if let Some(due) = self.health.unfit_handover {
             return now >= due;
         }
-        let fails = |since: Time| now >= since + EXECUTION_FAILURE_TIMEOUT;
+        let fails = |since: MonotonicTime| now >= since + EXECUTION_FAILURE_TIMEOUT;
         self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_handover
     }
 }

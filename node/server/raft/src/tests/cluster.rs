@@ -15,7 +15,7 @@ use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::{Config, Installed, RoleName};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -49,7 +49,7 @@ pub(super) fn configuration(voters: u64) -> Configuration {
 }
 
 /// Starts member `n` from its disk, in a cluster that was founded with that many voters.
-pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: Time) -> Replica {
+pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: MonotonicTime) -> Replica {
     let (base, replicated_state) = disk.beginning(voters);
     let mut log = Log::after_snapshot(base, replicated_state, config.recent_bytes_max);
     for entry in disk.entries_after(base.index.0) {
@@ -117,7 +117,7 @@ impl Disk {
 
 pub(super) struct Cluster {
     pub(super) voters: u64,
-    pub(super) now: Time,
+    pub(super) now: MonotonicTime,
     pub(super) members: BTreeMap<u64, Replica>,
     pub(super) disks: BTreeMap<u64, Disk>,
     pub(super) queue: VecDeque<Message>,
@@ -153,7 +153,7 @@ impl Cluster {
     pub(super) fn with(voters: u64, change: impl Fn(&mut Config)) -> Self {
         let mut cluster = Self {
             voters,
-            now: Time(1_000_000),
+            now: MonotonicTime(1_000_000),
             members: BTreeMap::new(),
             disks: BTreeMap::new(),
             queue: VecDeque::new(),

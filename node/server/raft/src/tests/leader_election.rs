@@ -109,7 +109,7 @@ fn t9_6_partitioned_member_does_not_disrupt_the_leader() {
 #[test]
 fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
     let config = Config::new(id(1));
-    let now = Time(0);
+    let now = MonotonicTime(0);
     let hard_state = HardState {
         term: Term(1),
         voted_for: Some(id(2)),

@@ -23,7 +23,7 @@ mod watchdog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -49,7 +49,13 @@ type Message = crate::MessageOf<Toy>;
 type Body = crate::message::Body<Entry>;
 type AppendEntries = crate::message::AppendEntries<Entry>;
 
-fn new_replica(config: Config, hard_state: HardState, log: Log, random: ChaCha8Rng, now: Time) -> Replica {
+fn new_replica(
+    config: Config,
+    hard_state: HardState,
+    log: Log,
+    random: ChaCha8Rng,
+    now: MonotonicTime,
+) -> Replica {
     Raft::new(config, Toy::default(), hard_state, log, random, now)
 }
 

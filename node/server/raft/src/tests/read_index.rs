@@ -35,7 +35,7 @@ fn t6_4_partitioned_leader_answers_no_reads() {
 
 #[test]
 fn t6_4_single_voter_answers_reads_that_precede_its_first_commit() {
-    let mut raft = member(1, 1, Config::new(id(1)), &Disk::default(), Time(0));
+    let mut raft = member(1, 1, Config::new(id(1)), &Disk::default(), MonotonicTime(0));
     let now = raft.deadline();
     raft.tick(now);
     let persist = |effects: Vec<Effect>| {

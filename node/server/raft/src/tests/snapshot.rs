@@ -181,7 +181,7 @@ fn s7_leader_installs_no_snapshot() {
 /// A joint configuration in the snapshot is in force.
 #[test]
 fn s7_snapshot_brings_its_configuration() {
-    let mut raft = member(3, 3, Config::new(id(3)), &Disk::default(), Time(0));
+    let mut raft = member(3, 3, Config::new(id(3)), &Disk::default(), MonotonicTime(0));
     let joint = configuration(3).next_toward(&configuration(2), LogIndex(4));
     assert!(joint.is_joint());
     let replicated_state = ReplicatedState::new(joint.clone());
@@ -189,8 +189,8 @@ fn s7_snapshot_brings_its_configuration() {
         index: LogIndex(5),
         term: Term(2),
     };
-    raft.observe_peer_term(Time(1), Term(2));
-    let installed = raft.snapshot_installed(Time(1), position, replicated_state);
+    raft.observe_peer_term(MonotonicTime(1), Term(2));
+    let installed = raft.snapshot_installed(MonotonicTime(1), position, replicated_state);
     assert_eq!(installed, Ok(Installed::LogReplaced));
     assert_eq!(
         (raft.configuration(), raft.committed_configuration()),
@@ -204,7 +204,7 @@ fn s5_4_1_candidate_whose_log_is_replaced_becomes_a_follower() {
     for own in [vec![1, 1, 1], vec![1]] {
         let entries = entries_of(&own);
         let disk = Disk::holding(HardState::default(), entries);
-        let mut raft = member(1, 3, Config::new(id(1)), &disk, Time(0));
+        let mut raft = member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0));
         let now = raft.deadline();
         raft.tick(now);
         raft.observe_peer_term(now, Term(2));
@@ -257,9 +257,9 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
             ..HardState::default()
         };
         let disk = Disk::holding(state, entries_of(&[1, 1, 1]));
-        let mut raft = member(1, 3, Config::new(id(1)), &disk, Time(0));
+        let mut raft = member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0));
         assert!(
-            raft.snapshot_installed(Time(1), position, replicated_state)
+            raft.snapshot_installed(MonotonicTime(1), position, replicated_state)
                 .is_err(),
             "{name}"
         );
@@ -316,12 +316,12 @@ fn follower(own: &[u64], committed: usize) -> (Replica, Disk) {
         ..HardState::default()
     };
     let disk = Disk::holding(hard_state, entries_of(own));
-    (member(1, 3, Config::new(id(1)), &disk, Time(0)), disk)
+    (member(1, 3, Config::new(id(1)), &disk, MonotonicTime(0)), disk)
 }
 
 fn write(raft: &mut Replica, disk: &mut Disk) {
     let tickets: Vec<Ticket> = raft
-        .flush(Time(1))
+        .flush(MonotonicTime(1))
         .iter()
         .filter_map(|effect| match effect {
             Effect::Persist(persist) => {
@@ -332,7 +332,7 @@ fn write(raft: &mut Replica, disk: &mut Disk) {
         })
         .collect();
     for ticket in tickets {
-        raft.persisted(Time(1), ticket);
+        raft.persisted(MonotonicTime(1), ticket);
     }
 }
 
@@ -352,10 +352,10 @@ proptest! {
         let committed = committed.min(common.len());
         let (position, replicated_state) = snapshot_at(&leaders, at);
         let (mut raft, mut disk) = follower(&own, committed);
-        raft.observe_peer_term(Time(1), Term(40));
-        let restarted = |disk: &Disk| member(1, 3, Config::new(id(1)), disk, Time(0));
+        raft.observe_peer_term(MonotonicTime(1), Term(40));
+        let restarted = |disk: &Disk| member(1, 3, Config::new(id(1)), disk, MonotonicTime(0));
 
-        let Some(ticket) = raft.prepare_snapshot(Time(1), position) else {
+        let Some(ticket) = raft.prepare_snapshot(MonotonicTime(1), position) else {
             prop_assert!(at <= committed);
             return Ok(());
         };
@@ -371,7 +371,7 @@ proptest! {
         let crashed = restarted(&disk);
         prop_assert!(crashed.commit() >= position.index);
 
-        let installed = raft.snapshot_installed(Time(1), position, replicated_state.clone()).unwrap();
+        let installed = raft.snapshot_installed(MonotonicTime(1), position, replicated_state.clone()).unwrap();
         let keeps_tail = kept >= at;
         prop_assert_eq!(installed, if keeps_tail { Installed::CommitAdvanced } else { Installed::LogReplaced });
         // Entries in a saved snapshot count as persisted without another write.
@@ -396,7 +396,13 @@ fn after_a_snapshot() -> Replica {
     };
     let log = Log::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
     let random = ChaCha8Rng::seed_from_u64(1);
-    new_replica(Config::new(id(1)), HardState::default(), log, random, Time(0))
+    new_replica(
+        Config::new(id(1)),
+        HardState::default(),
+        log,
+        random,
+        MonotonicTime(0),
+    )
 }
 
 #[test]
@@ -440,8 +446,8 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
         body: Body::AppendEntries(request),
         attachment: None,
     };
-    raft.message(Time(1), message);
-    let effects = raft.flush(Time(1));
+    raft.message(MonotonicTime(1), message);
+    let effects = raft.flush(MonotonicTime(1));
     let rejection = |effect: &Effect| matches!(effect, Effect::Notice(Notice::EntriesRejected { .. }));
     assert!(!effects.iter().any(rejection), "{effects:?}");
     assert_eq!(

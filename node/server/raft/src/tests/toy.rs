@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use raftlog_planted::Planted;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use thiserror::Error;
 
 use crate::feature::FeatureLevel;
@@ -308,16 +308,24 @@ impl Application for Toy {
         }
     }
 
-    fn received(&mut self, _: Time, _: &MessageOf<Self>, _: Term, _: Option<MemberId>, _: &mut LogState) {}
+    fn received(
+        &mut self,
+        _: MonotonicTime,
+        _: &MessageOf<Self>,
+        _: Term,
+        _: Option<MemberId>,
+        _: &mut LogState,
+    ) {
+    }
 
-    fn attachment(&mut self, _: Time, _: &LogState) -> Option<()> {
+    fn attachment(&mut self, _: MonotonicTime, _: &LogState) -> Option<()> {
         None
     }
 }
 
 impl Raft<Toy> {
     /// Takes a client's operation. It is answered once its entry is committed, or it is refused.
-    pub(super) fn submit(&mut self, now: Time, id: RequestId, data: &'static str) {
+    pub(super) fn submit(&mut self, now: MonotonicTime, id: RequestId, data: &'static str) {
         self.expire(now);
         if let Some(refusal) = self.refusal(now) {
             return self.emit(Answer(id, Err(refusal)));
@@ -328,7 +336,7 @@ impl Raft<Toy> {
     }
 
     /// Asks consensus everything that an application has to ask before it appends.
-    fn refusal(&self, now: Time) -> Option<Refusal> {
+    fn refusal(&self, now: MonotonicTime) -> Option<Refusal> {
         if !self.is_leader() {
             return Some(Refusal::NotLeader {
                 leader: self.known_leader(),

@@ -17,7 +17,7 @@ use raftlog_application::attributes::Attributes;
 use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, DeliveryEndpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, QueryRejectionKind};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
@@ -206,8 +206,8 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         }
     }
 
-    fn now(&self) -> Time {
-        Time::default() + self.started.elapsed()
+    fn now(&self) -> MonotonicTime {
+        MonotonicTime::default() + self.started.elapsed()
     }
 
     fn handle(&mut self, event: Event) {
@@ -335,7 +335,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
             }
             if !has_recorded {
                 // Without a dead letter, the scheduler has had no new event, so it has no further effects.
-                return wake_at.map(|time| self.started + (time - Time::default()));
+                return wake_at.map(|time| self.started + (time - MonotonicTime::default()));
             }
         }
     }

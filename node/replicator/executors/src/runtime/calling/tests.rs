@@ -80,7 +80,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         is_erased: false,
     }]));
     let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
-    let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {
+    let Some(Effect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
         panic!("the operation is attempted");
     };
     let answer = AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));

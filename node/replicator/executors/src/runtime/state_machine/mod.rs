@@ -21,7 +21,7 @@ use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, Re
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::QueryRejectionKind;
 use raftlog_text::root_cause;
-use raftlog_time::{Backoff, UnixMicros, jitter};
+use raftlog_time::{ExponentialBackoff, UnixMicros, jitter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -230,7 +230,7 @@ impl StateMachine {
         }
         self.failures = self.failures.saturating_add(1);
         let attempts = u64::from(self.failures);
-        let wait = Backoff::new(WAIT_FIRST, WAIT_LONGEST).after(attempts);
+        let wait = ExponentialBackoff::new(WAIT_FIRST, WAIT_LONGEST).after(attempts);
         self.status.send_modify(|status| {
             status.connected = false;
             status.restore = None;

@@ -6,7 +6,7 @@ use raftlog_application::consensus::Log;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::LogOperation;
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use super::{cluster, empty_position, log, view};
 use crate::api::{
@@ -19,7 +19,7 @@ struct Copier {
     feed: Feed,
     log: Log,
     target: OperationIndex,
-    now: Time,
+    now: MonotonicTime,
     /// The indexes of all operations that the replicator was sent.
     fed: Vec<u64>,
     has_ended: bool,
@@ -31,7 +31,7 @@ impl Copier {
             feed: Feed::new(cluster(1)),
             log: log(0),
             target: OperationIndex(target),
-            now: Time(1),
+            now: MonotonicTime(1),
             fed: Vec::new(),
             has_ended: false,
         };

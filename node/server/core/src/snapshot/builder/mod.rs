@@ -24,7 +24,7 @@ use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{DataLength, Manifest, Snapshots, Whole};
-use raftlog_time::{Time, UnixMicros};
+use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::contents::{Contents, Origin};
 use crate::api::{
@@ -66,7 +66,7 @@ pub(crate) struct SnapshotBuilder {
     /// The ID of the last *order*, which is the builder's request to the replicator for its state.
     last_order: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
-    not_before: Option<Time>,
+    not_before: Option<MonotonicTime>,
     planted: Planted,
     requests: SnapshotRequests,
     failures: Failures,
@@ -128,7 +128,7 @@ impl SnapshotBuilder {
     /// may follow that operation. `executed` is `None` while no replicator is fed.
     pub(crate) fn request(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: RequestId,
         within: Duration,
         executed: Option<(OperationIndex, LogIndex)>,
@@ -179,12 +179,12 @@ impl SnapshotBuilder {
         self.applied_through
     }
 
-    pub(crate) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> MonotonicTime {
         let deadlines = self.requests.deadline().into_iter().chain(self.not_before);
-        deadlines.min().unwrap_or(Time::NEVER)
+        deadlines.min().unwrap_or(MonotonicTime::NEVER)
     }
 
-    pub(crate) fn tick(&mut self, now: Time) {
+    pub(crate) fn tick(&mut self, now: MonotonicTime) {
         self.not_before = self.not_before.filter(|&at| now < at);
         self.requests.expire(now);
     }
@@ -194,7 +194,7 @@ impl SnapshotBuilder {
         &mut self,
         situation: Situation<'_>,
         snapshots: &mut Snapshots,
-        now: Time,
+        now: MonotonicTime,
     ) -> Vec<Step> {
         // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
         // read.
@@ -310,7 +310,7 @@ impl SnapshotBuilder {
         chunk: SnapshotChunk,
         situation: Situation<'_>,
         snapshots: &mut Snapshots,
-        now: Time,
+        now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let taken = self.take_chunk(chunk, situation, snapshots, now);
         if let Err(why) = &taken {
@@ -325,7 +325,7 @@ impl SnapshotBuilder {
         chunk: SnapshotChunk,
         situation: Situation<'_>,
         snapshots: &mut Snapshots,
-        now: Time,
+        now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let order = match &self.state {
             State::Idle => None,
@@ -370,7 +370,7 @@ impl SnapshotBuilder {
         !matches!(&self.state, State::Writing(writer) if writer.is_holding())
     }
 
-    fn write_held(&mut self, snapshots: &mut Snapshots, now: Time) {
+    fn write_held(&mut self, snapshots: &mut Snapshots, now: MonotonicTime) {
         if let State::Writing(writer) = &mut self.state
             && writer.write_held(snapshots).is_err()
         {
@@ -385,7 +385,7 @@ impl SnapshotBuilder {
         state: StateSnapshot,
         situation: Situation<'_>,
         snapshots: &mut Snapshots,
-        now: Time,
+        now: MonotonicTime,
     ) -> anyhow::Result<()> {
         let log = situation.log;
         let position = state.position;
@@ -443,7 +443,11 @@ impl SnapshotBuilder {
     }
 
     /// Writes the replicated state once the replicator's state is written. An error ends the stream.
-    fn write_replicated_state(&mut self, snapshots: &mut Snapshots, now: Time) -> anyhow::Result<()> {
+    fn write_replicated_state(
+        &mut self,
+        snapshots: &mut Snapshots,
+        now: MonotonicTime,
+    ) -> anyhow::Result<()> {
         let State::Writing(writer) = &mut self.state else {
             return Ok(());
         };
@@ -475,7 +479,11 @@ impl SnapshotBuilder {
     }
 
     /// A snapshot is on disk. If this builder wrote it, returns its last operation and how long it took.
-    pub(crate) fn saved(&mut self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
+    pub(crate) fn saved(
+        &mut self,
+        index: LogIndex,
+        now: MonotonicTime,
+    ) -> Option<(OperationIndex, Duration)> {
         let State::Writing(writer) = &self.state else {
             return None;
         };
@@ -511,7 +519,7 @@ impl SnapshotBuilder {
         self.reading_from = None;
     }
 
-    fn retry_later(&mut self, snapshots: &mut Snapshots, now: Time, why: &'static str) {
+    fn retry_later(&mut self, snapshots: &mut Snapshots, now: MonotonicTime, why: &'static str) {
         self.give_up(snapshots);
         self.not_before = Some(now + RETRY_DELAY);
         self.requests.refuse_all(why);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::api::{SnapshotRefusal, TakenSnapshot};
 
@@ -23,14 +23,14 @@ struct PendingRequest {
     executed: OperationIndex,
     /// The snapshot must cover this entry too. Consumers change without operations, so an earlier snapshot at `executed` may be outdated.
     checkpoint: LogIndex,
-    deadline: Time,
+    deadline: MonotonicTime,
 }
 
 impl SnapshotRequests {
     /// Accepts or refuses a request, and returns whether it was accepted. `executed` is `None` while no replicator is fed.
     pub(super) fn add(
         &mut self,
-        now: Time,
+        now: MonotonicTime,
         id: RequestId,
         within: Duration,
         executed: Option<(OperationIndex, LogIndex)>,
@@ -79,12 +79,12 @@ impl SnapshotRequests {
         responses
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<MonotonicTime> {
         self.pending.iter().map(|request| request.deadline).min()
     }
 
     /// Refuses the requests whose deadline has passed.
-    pub(super) fn expire(&mut self, now: Time) {
+    pub(super) fn expire(&mut self, now: MonotonicTime) {
         let expired = self.pending.extract_if(.., |request| request.deadline <= now);
         self.refused
             .extend(expired.map(|request| (request.id, SnapshotRefusal::TimedOut)));

@@ -8,7 +8,7 @@ use raftlog_application::replicated_state::{EncodeProgress, ReplicatedState};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Refused, Snapshots};
-use raftlog_time::Time;
+use raftlog_time::MonotonicTime;
 
 use crate::snapshot::contents::Contents;
 
@@ -32,11 +32,11 @@ pub(super) struct SnapshotWriter {
     /// Offset of that piece in the snapshot.
     offset: u64,
     is_finished: bool,
-    started: Time,
+    started: MonotonicTime,
 }
 
 impl SnapshotWriter {
-    pub(super) fn new(order: u64, last: LogPosition, contents: Contents, now: Time) -> Self {
+    pub(super) fn new(order: u64, last: LogPosition, contents: Contents, now: MonotonicTime) -> Self {
         Self {
             order,
             last,
@@ -157,7 +157,7 @@ impl SnapshotWriter {
     }
 
     /// If this is the snapshot that was saved, returns its last operation and how long it took.
-    pub(super) fn saved(&self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
+    pub(super) fn saved(&self, index: LogIndex, now: MonotonicTime) -> Option<(OperationIndex, Duration)> {
         let is_own = self.is_finished && self.last.index == index;
         is_own.then(|| (self.contents.position.index, now - self.started))
     }
