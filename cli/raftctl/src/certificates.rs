@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{anyhow, bail};
-use raftlog_tls::ca::{Ca, Pair, Purpose};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, PemCertAndKey};
 
 /// The CA of members, and of servers for clients.
 pub(crate) const PEER_CA: &str = "peer-ca";
@@ -45,16 +45,16 @@ impl CertificateDirectory<'_> {
     }
 
     /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
-    pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<Ca> {
+    pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<CertificateAuthority> {
         self.check(name)?;
         let unique = format!("{name} {:08x}", rand::random::<u32>());
-        let ca = Ca::create(&unique, SystemTime::now())?;
+        let ca = CertificateAuthority::create(&unique, SystemTime::now())?;
         self.write(name, ca.pair())?;
         Ok(ca)
     }
 
     /// The CA that was created under this name.
-    pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<Ca> {
+    pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<CertificateAuthority> {
         let read = |file: PathBuf| {
             let text = fs::read(&file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
             text.map_err(|error| {
@@ -64,7 +64,7 @@ impl CertificateDirectory<'_> {
                 )
             })
         };
-        Ok(Ca::open(Pair {
+        Ok(CertificateAuthority::open(PemCertAndKey {
             certificate: read(self.certificate(name))?,
             key: read(self.key(name))?,
         })?)
@@ -73,10 +73,10 @@ impl CertificateDirectory<'_> {
     /// Creates a certificate for these hosts or URIs.
     pub(crate) fn issue(
         &self,
-        ca: &Ca,
+        ca: &CertificateAuthority,
         name: &str,
         hosts: &[String],
-        purpose: Purpose,
+        purpose: CertificatePurpose,
     ) -> anyhow::Result<()> {
         self.check(name)?;
         self.write(name, &ca.issue(name, hosts, purpose, SystemTime::now())?)
@@ -94,7 +94,7 @@ impl CertificateDirectory<'_> {
         }
     }
 
-    fn write(&self, name: &str, pair: &Pair) -> anyhow::Result<()> {
+    fn write(&self, name: &str, pair: &PemCertAndKey) -> anyhow::Result<()> {
         let certificate = self.certificate(name);
         let key = self.key(name);
         for (file, text, mode) in [

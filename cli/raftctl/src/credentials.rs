@@ -9,7 +9,7 @@ use std::{
 
 use clap::{Args, ValueEnum as _};
 use raftlog_client::Credentials;
-use raftlog_tls::{Mode, Names};
+use raftlog_tls::{CertificateNames, TlsMode};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::CliError;
@@ -152,7 +152,7 @@ fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
     let authorities = file("RAFT_TLS_CA")?;
     let certificate = file("RAFT_TLS_CERT")?;
     let key = file("RAFT_TLS_KEY")?;
-    let mode = |name| Mode::from_str(variable(name)?.to_str()?, true).ok();
+    let mode = |name| TlsMode::from_str(variable(name)?.to_str()?, true).ok();
     let given = NodeTlsModes {
         peers: mode("RAFT_TLS_PEERS"),
         clients: mode("RAFT_TLS_CLIENTS"),
@@ -191,7 +191,7 @@ fn serving_authorities(certificates: &OsStr) -> Vec<PathBuf> {
 
 fn has_local_name(certificate: &Path) -> bool {
     let chain = raftlog_tls::ca_certificates(certificate).unwrap_or_default();
-    let names = chain.first().and_then(|first| Names::of(first).ok());
+    let names = chain.first().and_then(|first| CertificateNames::of(first).ok());
     names.is_some_and(|names| names.dns.iter().any(|name| name == LOCAL))
 }
 
@@ -199,16 +199,18 @@ fn has_local_name(certificate: &Path) -> bool {
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default)]
 struct NodeTlsModes {
-    peers: Option<Mode>,
-    clients: Option<Mode>,
+    peers: Option<TlsMode>,
+    clients: Option<TlsMode>,
 }
 
 impl NodeTlsModes {
     /// The modes in an access file, which replace those of the flags.
     fn in_file(file: &Path) -> Self {
         let contents = std::fs::read(file).unwrap_or_default();
-        serde_saphyr::from_str(&String::from_utf8_lossy(&raftlog_tls::saved::decode(&contents)))
-            .unwrap_or_default()
+        serde_saphyr::from_str(&String::from_utf8_lossy(&raftlog_tls::text_encoding::decode(
+            &contents,
+        )))
+        .unwrap_or_default()
     }
 
     fn or(self, other: Self) -> Self {
@@ -222,7 +224,7 @@ impl NodeTlsModes {
     fn need_tls(self) -> bool {
         match (self.peers, self.clients) {
             (None, None) => true,
-            (peers, clients) => peers.is_some_and(Mode::dials_tls) || clients == Some(Mode::Require),
+            (peers, clients) => peers.is_some_and(TlsMode::dials_tls) || clients == Some(TlsMode::Require),
         }
     }
 }
@@ -231,7 +233,7 @@ impl NodeTlsModes {
 mod tests {
     use std::{collections::BTreeMap, fs, time::SystemTime};
 
-    use raftlog_tls::ca::{Ca, Purpose};
+    use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 
     use super::*;
 
@@ -239,9 +241,9 @@ mod tests {
     fn commands_in_the_container_of_a_node_connect_as_the_node_does() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let authority = Ca::create("peers", SystemTime::now()).unwrap();
+        let authority = CertificateAuthority::create("peers", SystemTime::now()).unwrap();
         let names = [LOCAL.to_owned()];
-        let pair = authority.issue("node", &names, Purpose::Member, SystemTime::now());
+        let pair = authority.issue("node", &names, CertificatePurpose::Member, SystemTime::now());
         let certificate = pair.unwrap().certificate;
         let mut variables = BTreeMap::from([
             ("RAFT_TLS_CA", path("ca")),

@@ -9,7 +9,7 @@ use clap::{
 };
 use raftlog_delivery::HttpDeliveryFlags;
 use raftlog_process::exit;
-use raftlog_tls::secrets::shown_value;
+use raftlog_tls::secrets::redacted_value;
 
 use crate::{
     commands::RaftctlArgs,
@@ -124,7 +124,7 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
 /// The error message of clap as one line, without usage.
 fn describe(error: &clap::Error) -> String {
     let message = match text(error, ContextKind::InvalidSubcommand) {
-        Some(word) => unknown_command(error, &shown_value(&word)),
+        Some(word) => unknown_command(error, &redacted_value(&word)),
         None => message(error),
     };
     match group(error) {

@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Uri, header};
 use raftlog_net::listener::{CallerConnection, ConnectionSecurity};
 use raftlog_time::UnixMicros;
-use raftlog_tls::{Modes, Presented};
+use raftlog_tls::{ClientCertIdentity, TlsModes};
 
 use crate::forwarded::{self, FORWARDED_BY};
 use crate::identity::{AuthenticationError, CallerIdentity};
@@ -117,7 +117,7 @@ impl CallAuthContext {
             .filter(|_| self.is_forwarded && self.forwarded.is_some())?;
         match channel {
             ConnectionSecurity::Tls(presented) => match &*presented {
-                Presented::Rejected(why) => Some(format!(
+                ClientCertIdentity::Rejected(why) => Some(format!(
                     "the leader does not accept the node that forwards the request: {why}"
                 )),
                 _ => None,
@@ -127,7 +127,7 @@ impl CallAuthContext {
     }
 
     /// Checks that a member has made the call.
-    pub(crate) fn member(&self, modes: Modes) -> Result<CallerIdentity, AuthenticationError> {
+    pub(crate) fn member(&self, modes: TlsModes) -> Result<CallerIdentity, AuthenticationError> {
         let method = || self.method().to_owned();
         match self.channel() {
             // The permissions of a unix socket protect it.
@@ -139,8 +139,8 @@ impl CallAuthContext {
                 Err(AuthenticationError::MemberWithoutTls { method: method() })
             }
             Some(ConnectionSecurity::Tls(presented)) => match &*presented {
-                Presented::Member => Ok(CallerIdentity::Member),
-                Presented::Rejected(why) => Err(AuthenticationError::MemberRejected {
+                ClientCertIdentity::Member => Ok(CallerIdentity::Member),
+                ClientCertIdentity::Rejected(why) => Err(AuthenticationError::MemberRejected {
                     method: method(),
                     why: why.clone(),
                 }),
@@ -150,12 +150,11 @@ impl CallAuthContext {
     }
 
     /// The identity of the client that has made the call.
-    pub(crate) fn client(&self, modes: Modes) -> Result<CallerIdentity, AuthenticationError> {
+    pub(crate) fn client(&self, modes: TlsModes) -> Result<CallerIdentity, AuthenticationError> {
         let Some(channel) = self.channel() else {
             return Ok(CallerIdentity::Member);
         };
-        let is_member =
-            matches!(&channel, ConnectionSecurity::Tls(presented) if **presented == Presented::Member);
+        let is_member = matches!(&channel, ConnectionSecurity::Tls(presented) if **presented == ClientCertIdentity::Member);
         if self.forwarded.is_some() && !is_member {
             return Err(AuthenticationError::Impersonation);
         }
@@ -171,15 +170,15 @@ impl CallAuthContext {
             ConnectionSecurity::Tls(presented) => presented,
         };
         match (&*presented, &self.by_token) {
-            (Presented::Member, _) => Ok(match &self.forwarded {
+            (ClientCertIdentity::Member, _) => Ok(match &self.forwarded {
                 Some(identity) => identity.clone(),
                 None if self.is_forwarded => CallerIdentity::Anonymous,
                 None => CallerIdentity::Member,
             }),
-            (Presented::Rejected(why), _) => Err(AuthenticationError::ClientRejected(why.clone())),
+            (ClientCertIdentity::Rejected(why), _) => Err(AuthenticationError::ClientRejected(why.clone())),
             (_, Some(token)) => Ok(token.identity.clone()),
-            (Presented::Client(names), None) => CallerIdentity::of_certificate(names),
-            (Presented::Nothing, None) => Ok(CallerIdentity::Anonymous),
+            (ClientCertIdentity::Client(names), None) => CallerIdentity::of_certificate(names),
+            (ClientCertIdentity::Nothing, None) => Ok(CallerIdentity::Anonymous),
         }
     }
 }

@@ -12,8 +12,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_process::clock;
 use raftlog_proto::{error, reason};
-use raftlog_tls::secrets::shown_path;
-use raftlog_tls::{Changes, Mode, Security, Settings, TlsError, saved};
+use raftlog_tls::secrets::redacted_path;
+use raftlog_tls::{ActiveTlsSettings, FileChangeDetector, TlsError, TlsMode, TlsReloader, text_encoding};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -56,7 +56,7 @@ pub struct AccessFiles {
 #[derive(Debug, thiserror::Error)]
 pub enum AccessLoadError {
     /// The access file cannot be read.
-    #[error("cannot read the access rules in {path}: {1}", path = shown_path(.0))]
+    #[error("cannot read the access rules in {path}: {1}", path = redacted_path(.0))]
     Unreadable(PathBuf, io::Error),
     /// The access file has a mistake.
     #[error("the access rules in {0} are invalid: {1}")]
@@ -72,9 +72,9 @@ struct AccessPolicy {
     rules: Option<AccessRules>,
     tokens: Option<TokenSettings>,
     /// The TLS mode for members, if the access file sets it.
-    peers_mode: Option<Mode>,
+    peers_mode: Option<TlsMode>,
     /// The TLS mode for clients, if the access file sets it.
-    clients_mode: Option<Mode>,
+    clients_mode: Option<TlsMode>,
     /// The hash of the file, by which an operator sees that a change is in force; `None` without a file.
     sha256: Option<String>,
 }
@@ -94,10 +94,10 @@ pub struct AccessGuard {
 }
 
 struct AccessGuardInner {
-    security: Security,
+    security: TlsReloader,
     files: AccessFiles,
     access: watch::Sender<Arc<AccessPolicy>>,
-    changes: Mutex<Changes>,
+    changes: Mutex<FileChangeDetector>,
     keys: IssuerKeySource,
     session_owners: SessionOwners,
     audit: Arc<AuditLog>,
@@ -122,14 +122,14 @@ struct PendingReloads {
 #[derive(Clone)]
 pub(crate) struct AccessChangeWatcher {
     access: watch::Receiver<Arc<AccessPolicy>>,
-    settings: Arc<Settings>,
+    settings: Arc<ActiveTlsSettings>,
 }
 
 impl AccessGuard {
     /// Reads all files.
-    pub fn open(security: Security, files: AccessFiles) -> Result<Self, AccessLoadError> {
+    pub fn open(security: TlsReloader, files: AccessFiles) -> Result<Self, AccessLoadError> {
         // A change during the first read is noticed later.
-        let changes = Changes::new(security.paths().into_iter().chain(files.rules.clone()));
+        let changes = FileChangeDetector::new(security.paths().into_iter().chain(files.rules.clone()));
         let guard = Self {
             shared: Arc::new(AccessGuardInner {
                 security,
@@ -160,12 +160,12 @@ impl AccessGuard {
     }
 
     /// The source of the TLS settings, for listeners.
-    pub fn shared_security(&self) -> Security {
+    pub fn shared_security(&self) -> TlsReloader {
         self.shared.security.clone()
     }
 
     /// The TLS settings in force.
-    pub fn security(&self) -> Arc<Settings> {
+    pub fn security(&self) -> Arc<ActiveTlsSettings> {
         self.shared.security.current()
     }
 
@@ -309,7 +309,7 @@ impl AccessGuard {
                     .security
                     .report(loaded.err().map(|error| error.to_string()));
             } else {
-                self.shared.security.review();
+                self.shared.security.recheck_validity();
             }
         }
     }
@@ -538,7 +538,7 @@ fn read(path: &Path) -> Result<String, AccessLoadError> {
         _ => Err(io::Error::other("it is larger than 1 MiB")),
     });
     let read = read.and_then(|contents| {
-        let text = String::from_utf8(saved::decode(&contents).into_owned());
+        let text = String::from_utf8(text_encoding::decode(&contents).into_owned());
         text.map_err(|_| io::Error::other("it is not UTF-8: save it in that encoding"))
     });
     read.map_err(|error| AccessLoadError::Unreadable(path.into(), error))

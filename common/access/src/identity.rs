@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use raftlog_net::budget::ClientFairnessKey;
-use raftlog_tls::Names;
+use raftlog_tls::CertificateNames;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
@@ -98,8 +98,8 @@ impl CallerIdentity {
     }
 
     /// The identity of a client with these names in its certificate.
-    pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, AuthenticationError> {
-        let Names {
+    pub(crate) fn of_certificate(names: &Arc<CertificateNames>) -> Result<Self, AuthenticationError> {
+        let CertificateNames {
             common_name,
             dns,
             uris,

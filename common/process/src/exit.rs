@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use raftlog_tls::secrets::{HIDDEN, shown_value};
+use raftlog_tls::secrets::{HIDDEN, redacted_value};
 
 use crate::systemd::{JournalPriority, print_to_stderr};
 
@@ -71,7 +71,7 @@ pub fn without_secrets(command: &clap::Command, error: &clap::Error) -> String {
             Some((scheme @ ("http" | "https"), _)) if kind == ContextKind::InvalidArg => {
                 format!("{scheme}://{HIDDEN}").into()
             }
-            _ => shown_value(text),
+            _ => redacted_value(text),
         };
         message = message.replace(text, &shown).replace(
             &text.escape_debug().to_string(),

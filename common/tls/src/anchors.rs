@@ -9,26 +9,26 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
 
-use crate::certificate::{self, Names, Usage, public_key};
+use crate::certificate::{self, CertificateNames, CertificateUsage, public_key};
 use crate::error::{TlsError, VERSION_1};
 use crate::files::provider;
 
-/// The most replaced CAs that stay refused. No process sees that many CAs replaced.
-const FORMERLY_BARRED_MAX: usize = 1_024;
+/// The most replaced CAs that stay rejected. No process sees that many CAs replaced.
+const FORMERLY_DENIED_MAX: usize = 1_024;
 
 /// Trusted certificates: those of CAs, and those that stand for themselves, such as a self-signed certificate of a server.
 #[derive(Debug, Clone)]
-pub(crate) struct Anchors {
+pub(crate) struct TrustAnchors {
     certificates: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     /// `None` without certificates.
-    of_clients: Option<Arc<dyn ClientCertVerifier>>,
+    client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The public keys of CAs through which no chain may lead.
-    barred: Vec<Vec<u8>>,
+    denied_keys: Vec<Vec<u8>>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Anchors {
+impl TrustAnchors {
     /// Trusts these certificates, which may be none. `name` is for errors.
     pub(crate) fn new(
         name: &'static str,
@@ -46,23 +46,26 @@ impl Anchors {
         Ok(Self {
             certificates: certificates.to_vec(),
             roots,
-            of_clients: of_clients.build().ok(),
-            barred: Vec::new(),
+            client_verifier: of_clients.build().ok(),
+            denied_keys: Vec::new(),
             algorithms,
         })
     }
 
-    /// Refuses chains that lead through one of these CAs. They are known by their keys, because a CA can have several certificates.
-    pub(crate) fn barring(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
-        self.barred = authorities.iter().map(public_key).collect::<Result<_, _>>()?;
+    /// Rejects chains that lead through one of these CAs. They are known by their keys, because a CA can have several certificates.
+    pub(crate) fn denying(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
+        self.denied_keys = authorities.iter().map(public_key).collect::<Result<_, _>>()?;
         Ok(self)
     }
 
-    /// Also refuses the CAs that `previous` refused; of these, the latest [`FORMERLY_BARRED_MAX`].
-    pub(crate) fn keep_barring(&mut self, previous: &Self) {
-        let former = previous.barred.iter().filter(|key| !self.barred.contains(key));
-        let former: Vec<_> = former.take(FORMERLY_BARRED_MAX).cloned().collect();
-        self.barred.extend(former);
+    /// Also rejects the CAs that `previous` rejected; of these, the latest [`FORMERLY_DENIED_MAX`].
+    pub(crate) fn keep_denying(&mut self, previous: &Self) {
+        let former = previous
+            .denied_keys
+            .iter()
+            .filter(|key| !self.denied_keys.contains(key));
+        let former: Vec<_> = former.take(FORMERLY_DENIED_MAX).cloned().collect();
+        self.denied_keys.extend(former);
     }
 
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
@@ -78,18 +81,18 @@ impl Anchors {
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        usage: Usage,
+        usage: CertificateUsage,
         now: UnixTime,
     ) -> Result<(), Error> {
         if self.has(certificate) {
             return verify_alone(certificate, usage, now);
         }
         let is_allowed = |link: &&CertificateDer<'_>| {
-            self.barred.is_empty() || public_key(link).is_ok_and(|key| !self.barred.contains(&key))
+            self.denied_keys.is_empty() || public_key(link).is_ok_and(|key| !self.denied_keys.contains(&key))
         };
         let links: Vec<_> = intermediates.iter().filter(is_allowed).cloned().collect();
-        let verified = match (usage, &self.of_clients) {
-            (Usage::Server, _) => ParsedCertificate::try_from(certificate).and_then(|parsed| {
+        let verified = match (usage, &self.client_verifier) {
+            (CertificateUsage::Server, _) => ParsedCertificate::try_from(certificate).and_then(|parsed| {
                 verify_server_cert_signed_by_trust_anchor(
                     &parsed,
                     &self.roots,
@@ -98,10 +101,10 @@ impl Anchors {
                     self.algorithms.all,
                 )
             }),
-            (Usage::Client, Some(verifier)) => {
+            (CertificateUsage::Client, Some(verifier)) => {
                 verifier.verify_client_cert(certificate, &links, now).map(drop)
             }
-            (Usage::Client, None) => Err(CertificateError::UnknownIssuer.into()),
+            (CertificateUsage::Client, None) => Err(CertificateError::UnknownIssuer.into()),
         };
         verified.map_err(|error| with_cause(certificate, error))
     }
@@ -114,7 +117,9 @@ impl Anchors {
     ) -> Result<(), Error> {
         // `openssl req -x509` writes only a common name. It counts if the user has chosen this very certificate.
         if self.has(certificate) && certificate::hosts(certificate).is_empty() {
-            let common_name = Names::of(certificate).ok().and_then(|names| names.common_name);
+            let common_name = CertificateNames::of(certificate)
+                .ok()
+                .and_then(|names| names.common_name);
             if common_name.is_some_and(|own| own.eq_ignore_ascii_case(&name.to_str())) {
                 return Ok(());
             }
@@ -129,7 +134,11 @@ impl Anchors {
 }
 
 /// Verifies a certificate that is trusted itself. It needs no issuer, and may be marked as a CA, as `openssl req -x509` does.
-fn verify_alone(certificate: &CertificateDer<'_>, usage: Usage, now: UnixTime) -> Result<(), Error> {
+fn verify_alone(
+    certificate: &CertificateDer<'_>,
+    usage: CertificateUsage,
+    now: UnixTime,
+) -> Result<(), Error> {
     let parsed = ParsedCertificate::try_from(certificate);
     parsed.map_err(|error| with_cause(certificate, error))?;
     let validity = certificate::validity(certificate).map_err(|_| CertificateError::BadEncoding)?;
@@ -146,7 +155,7 @@ fn verify_alone(certificate: &CertificateDer<'_>, usage: Usage, now: UnixTime) -
     Err(error.into())
 }
 
-/// Replaces errors that rustls has no words for. The text of an [`Error::Other`] is a sentence about the certificate.
+/// Replaces errors for which rustls has no readable message. The text of an [`Error::Other`] is a sentence about the certificate.
 fn with_cause(certificate: &CertificateDer<'_>, error: Error) -> Error {
     if !matches!(error, Error::InvalidCertificate(CertificateError::Other(_))) {
         return error;

@@ -3,11 +3,11 @@
 //! ```
 //! use std::time::SystemTime;
 //!
-//! use raftlog_tls::ca::{Ca, Purpose};
+//! use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 //!
-//! let authority = Ca::create("demo", SystemTime::now())?;
+//! let authority = CertificateAuthority::create("demo", SystemTime::now())?;
 //! let names = ["node1".to_owned(), "127.0.0.1".to_owned()];
-//! let pair = authority.issue("node1", &names, Purpose::Member, SystemTime::now())?;
+//! let pair = authority.issue("node1", &names, CertificatePurpose::Member, SystemTime::now())?;
 //! assert!(pair.certificate.starts_with("-----BEGIN CERTIFICATE-----"));
 //! # Ok::<(), raftlog_tls::ca::CaError>(())
 //! ```
@@ -21,7 +21,7 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use crate::saved;
+use crate::text_encoding;
 
 /// Certificates are valid this long before their creation, because clocks differ.
 const BACKDATED: Duration = Duration::from_hours(24);
@@ -51,7 +51,7 @@ pub enum CaError {
 
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Pair {
+pub struct PemCertAndKey {
     /// The certificate.
     pub certificate: String,
     /// The private key.
@@ -60,7 +60,7 @@ pub struct Pair {
 
 /// The use of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum CertificatePurpose {
     /// A member of a cluster, which accepts and makes connections.
     Member,
     /// A server for clients.
@@ -70,19 +70,19 @@ pub enum Purpose {
 }
 
 /// A CA with its key.
-pub struct Ca {
-    pair: Pair,
+pub struct CertificateAuthority {
+    pair: PemCertAndKey,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Ca {
+impl CertificateAuthority {
     /// Creates a CA with that name, which may sign certificates but no other CAs.
     pub fn create(name: &str, now: SystemTime) -> Result<Self, CaError> {
         let mut params = params(name, &[], now)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(CaError::Creation)?;
-        let pair = Pair {
+        let pair = PemCertAndKey {
             certificate: params.self_signed(&key).map_err(CaError::Creation)?.pem(),
             key: key.serialize_pem(),
         };
@@ -93,16 +93,17 @@ impl Ca {
     }
 
     /// The CA whose certificate and key are stored.
-    pub fn open(pair: Pair) -> Result<Self, CaError> {
+    pub fn open(pair: PemCertAndKey) -> Result<Self, CaError> {
         // The errors of the parser can quote the key.
-        let key = KeyPair::from_pem(&saved::pem(pair.key.as_bytes())).map_err(|_| CaError::InvalidKey)?;
-        let issuer = Issuer::from_ca_cert_pem(&saved::pem(pair.certificate.as_bytes()), key)
+        let key =
+            KeyPair::from_pem(&text_encoding::pem(pair.key.as_bytes())).map_err(|_| CaError::InvalidKey)?;
+        let issuer = Issuer::from_ca_cert_pem(&text_encoding::pem(pair.certificate.as_bytes()), key)
             .map_err(|_| CaError::InvalidCertificate)?;
         Ok(Self { pair, issuer })
     }
 
     /// The certificate and the key of the CA.
-    pub fn pair(&self) -> &Pair {
+    pub fn pair(&self) -> &PemCertAndKey {
         &self.pair
     }
 
@@ -111,22 +112,22 @@ impl Ca {
         &self,
         common_name: &str,
         names: &[String],
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         now: SystemTime,
-    ) -> Result<Pair, CaError> {
+    ) -> Result<PemCertAndKey, CaError> {
         let mut params = params(common_name, names, now)?;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         let server = ExtendedKeyUsagePurpose::ServerAuth;
         let client = ExtendedKeyUsagePurpose::ClientAuth;
         params.extended_key_usages = match purpose {
-            Purpose::Member => vec![server, client],
-            Purpose::Server => vec![server],
-            Purpose::Client => vec![client],
+            CertificatePurpose::Member => vec![server, client],
+            CertificatePurpose::Server => vec![server],
+            CertificatePurpose::Client => vec![client],
         };
         let key = KeyPair::generate().map_err(CaError::Creation)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(CaError::Creation)?;
-        Ok(Pair {
+        Ok(PemCertAndKey {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
         })
@@ -140,14 +141,14 @@ fn params(common_name: &str, names: &[String], now: SystemTime) -> Result<Certif
     params.distinguished_name = subject;
     params.subject_alt_names = names
         .iter()
-        .map(|name| alternative(name))
+        .map(|name| subject_alt_name(name))
         .collect::<Result<_, _>>()?;
     params.not_before = OffsetDateTime::from(now - BACKDATED);
     params.not_after = OffsetDateTime::from(now + VALIDITY);
     Ok(params)
 }
 
-fn alternative(name: &str) -> Result<SanType, CaError> {
+fn subject_alt_name(name: &str) -> Result<SanType, CaError> {
     if let Ok(address) = name.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }
@@ -174,24 +175,34 @@ mod tests {
     #[test]
     fn stored_authority_signs_certificates() {
         let now = SystemTime::now();
-        let created = Ca::create("demo", now).unwrap();
-        let opened = Ca::open(created.pair().clone()).unwrap();
+        let created = CertificateAuthority::create("demo", now).unwrap();
+        let opened = CertificateAuthority::open(created.pair().clone()).unwrap();
         let pair = opened
-            .issue("ops", &["spiffe://shop/ops".to_owned()], Purpose::Client, now)
+            .issue(
+                "ops",
+                &["spiffe://shop/ops".to_owned()],
+                CertificatePurpose::Client,
+                now,
+            )
             .unwrap();
         assert!(pair.key.contains("PRIVATE KEY"));
-        let other = Pair {
+        let other = PemCertAndKey {
             key: "no key".to_owned(),
             ..created.pair().clone()
         };
-        assert!(Ca::open(other).is_err());
+        assert!(CertificateAuthority::open(other).is_err());
     }
 
     #[test]
     fn invalid_names_are_refused() {
-        let authority = Ca::create("demo", SystemTime::now()).unwrap();
+        let authority = CertificateAuthority::create("demo", SystemTime::now()).unwrap();
         for name in ["", "a b", "é.example", "a\nb"] {
-            let issued = authority.issue("x", &[name.to_owned()], Purpose::Server, SystemTime::now());
+            let issued = authority.issue(
+                "x",
+                &[name.to_owned()],
+                CertificatePurpose::Server,
+                SystemTime::now(),
+            );
             assert!(issued.err().unwrap().to_string().contains("neither"), "{name:?}");
         }
     }

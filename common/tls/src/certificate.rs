@@ -20,14 +20,14 @@ const LABEL_CHARS_MAX: usize = 100;
 
 /// The side of a connection on which a certificate is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Usage {
+pub(crate) enum CertificateUsage {
     Server,
     Client,
 }
 
 /// The names for which a certificate was issued. Access rules refer to them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Names {
+pub struct CertificateNames {
     /// The common name of the subject.
     pub common_name: Option<String>,
     /// DNS names.
@@ -36,7 +36,7 @@ pub struct Names {
     pub uris: Vec<String>,
 }
 
-impl Names {
+impl CertificateNames {
     /// The names in a certificate. The error says what is wrong with it.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let certificate = parse(certificate)?;
@@ -100,11 +100,11 @@ pub(crate) fn seconds(time: UnixTime) -> i64 {
 }
 
 /// Whether the extended key usage allows this use. A certificate without that extension allows all.
-pub(crate) fn allows(certificate: &CertificateDer<'_>, usage: Usage) -> bool {
+pub(crate) fn allows(certificate: &CertificateDer<'_>, usage: CertificateUsage) -> bool {
     parse(certificate).is_ok_and(|certificate| match (certificate.extended_key_usage(), usage) {
         (Ok(None), _) => true,
-        (Ok(Some(listed)), Usage::Server) => listed.value.server_auth,
-        (Ok(Some(listed)), Usage::Client) => listed.value.client_auth,
+        (Ok(Some(listed)), CertificateUsage::Server) => listed.value.server_auth,
+        (Ok(Some(listed)), CertificateUsage::Client) => listed.value.client_auth,
         (Err(_), _) => false,
     })
 }

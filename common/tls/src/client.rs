@@ -17,39 +17,39 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use tower::Service;
 
-use crate::anchors::Anchors;
-use crate::certificate::{Usage, issuer, server_name};
+use crate::anchors::TrustAnchors;
+use crate::certificate::{CertificateUsage, issuer, server_name};
 use crate::error::TlsError;
-use crate::flaws::{self, Needs};
+use crate::flaws::{self, CertificateRequirements};
 use crate::server::PROTOCOL;
-use crate::verifier::Verifier;
-use crate::version::Version;
+use crate::verifier::TlsServerVerifier;
+use crate::version::TlsVersion;
 
-/// Limits on the CAs that a `ClientHello` lists. Some servers and proxies refuse a long one, and a system trusts over a hundred CAs.
+/// Limits on the CAs that a `ClientHello` lists. Some servers and proxies reject a long one, and a system trusts over a hundred CAs.
 const HINTS_MAX: usize = 16;
 const HINTS_BYTES_MAX: usize = 2 << 10;
 
 /// How a process connects with TLS. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Client {
+pub struct TlsClient {
     config: Arc<ClientConfig>,
     own: Option<Arc<CertifiedKey>>,
     /// The name in the server's certificate, if it is not the host of the address.
     server_name: Option<ServerName<'static>>,
 }
 
-impl Client {
+impl TlsClient {
     /// Trusts the servers of these CAs, and shows them this certificate.
     pub fn new(
         authorities: &[CertificateDer<'static>],
         own: Option<Arc<CertifiedKey>>,
     ) -> Result<Self, TlsError> {
-        Self::trusting(Anchors::new("server's CA", authorities)?, own)
+        Self::trusting(TrustAnchors::new("server's CA", authorities)?, own)
     }
 
-    pub(crate) fn trusting(anchors: Anchors, own: Option<Arc<CertifiedKey>>) -> Result<Self, TlsError> {
+    pub(crate) fn trusting(anchors: TrustAnchors, own: Option<Arc<CertifiedKey>>) -> Result<Self, TlsError> {
         let hints = hints(anchors.subjects(), own.as_deref());
-        let mut config = Verifier { anchors, hints }.into_config(Version::Tls13, own.clone())?;
+        let mut config = TlsServerVerifier { anchors, hints }.into_config(TlsVersion::Tls13, own.clone())?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Self {
@@ -59,10 +59,10 @@ impl Client {
         })
     }
 
-    /// Whether its certificate is no worse than that of `previous`: servers would not refuse it as expired, for example.
+    /// Whether its certificate is no worse than that of `previous`: servers would not reject it as expired, for example.
     pub fn may_replace(&self, previous: &Self) -> bool {
-        let needs = Needs {
-            usages: &[Usage::Client],
+        let needs = CertificateRequirements {
+            usages: &[CertificateUsage::Client],
             hosts: &[],
             peers: None,
         };
@@ -141,36 +141,37 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
 }
 
 /// A connection without TLS (`Left`), or with it (`Right`).
-pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub type MaybeTlsStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// Adds TLS to a connector of gRPC channels. Without a [`Client`], connections stay as they are.
+/// Adds TLS to a connector of gRPC channels. Without a [`TlsClient`], connections stay as they are.
 #[derive(Debug, Clone)]
-pub struct Connector<C> {
+pub struct MaybeTlsConnector<C> {
     inner: C,
-    client: Option<Client>,
+    client: Option<TlsClient>,
 }
 
-impl<C> Connector<C> {
+impl<C> MaybeTlsConnector<C> {
     /// Connects by `inner`.
-    pub fn new(inner: C, client: Option<Client>) -> Self {
+    pub fn new(inner: C, client: Option<TlsClient>) -> Self {
         Self { inner, client }
     }
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-type Connecting = Pin<Box<dyn Future<Output = Result<TokioIo<Stream>, Failure>> + Send>>;
+type TlsConnectError = Box<dyn std::error::Error + Send + Sync>;
+type TlsConnectFuture =
+    Pin<Box<dyn Future<Output = Result<TokioIo<MaybeTlsStream>, TlsConnectError>> + Send>>;
 
-impl<C> Service<Uri> for Connector<C>
+impl<C> Service<Uri> for MaybeTlsConnector<C>
 where
     C: Service<Uri, Response = TokioIo<TcpStream>>,
     C::Future: Send + 'static,
-    C::Error: Into<Failure>,
+    C::Error: Into<TlsConnectError>,
 {
-    type Response = TokioIo<Stream>;
-    type Error = Failure;
-    type Future = Connecting;
+    type Response = TokioIo<MaybeTlsStream>;
+    type Error = TlsConnectError;
+    type Future = TlsConnectFuture;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), TlsConnectError>> {
         self.inner.poll_ready(context).map_err(Into::into)
     }
 
@@ -181,8 +182,8 @@ where
         Box::pin(async move {
             let stream = connecting.await.map_err(Into::into)?.into_inner();
             Ok(TokioIo::new(match client {
-                None => Stream::Left(stream),
-                Some(client) => Stream::Right(Box::new(client.connect(&host, stream).await?)),
+                None => MaybeTlsStream::Left(stream),
+                Some(client) => MaybeTlsStream::Right(Box::new(client.connect(&host, stream).await?)),
             }))
         })
     }

@@ -1,17 +1,17 @@
-//! Why certificates, keys or settings cannot be used. No error quotes a key, nor a parser's opinion of one.
+//! Why certificates, keys or settings cannot be used. No error quotes a key, or a parser's message about one.
 
 use std::io;
 use std::path::PathBuf;
 
 use x509_parser::error::X509Error;
 
-use crate::mode::Mode;
-use crate::secrets::shown_path;
+use crate::mode::TlsMode;
+use crate::secrets::redacted_path;
 
 /// The keys that this binary can use, for messages.
 pub(crate) const USABLE_KEYS: &str =
     "use RSA with 2048 to 4096 bits, ECDSA with curve P-256 or P-384, or Ed25519";
-/// Why a certificate of version 1 is refused. It continues "the certificate".
+/// Why a certificate of version 1 is rejected. It continues "the certificate".
 pub(crate) const VERSION_1: &str = "has X.509 version 1 (v1), and version 3 is needed: issue it with an extension, such as subjectAltName or \
     extendedKeyUsage (openssl x509 -extfile)";
 
@@ -19,7 +19,7 @@ pub(crate) const VERSION_1: &str = "has X.509 version 1 (v1), and version 3 is n
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
-    #[error("cannot read {path}: {1}", path = shown_path(.0))]
+    #[error("cannot read {path}: {1}", path = redacted_path(.0))]
     Unreadable(PathBuf, io::Error),
     /// A file has too many bytes.
     #[error("{0} has {1} bytes, and at most 1 MiB is read: give a PEM file")]
@@ -51,7 +51,7 @@ pub enum TlsError {
     /// The names in a certificate cannot be parsed.
     #[error("its alternative names are invalid: {0}")]
     AlternativeNames(X509Error),
-    /// Others would refuse a new certificate for this reason, which the previous certificate did not give them.
+    /// Peers or clients would reject a new certificate for this reason, which did not apply to the previous certificate.
     #[error("{0}")]
     Worse(String),
     /// A certificate of the CA with this name cannot be trusted.
@@ -77,14 +77,14 @@ pub enum TlsError {
         "TLS for members of the cluster is set to {0}, which needs a certificate, its key and the peer CA: give --tls-cert, --tls-key and \
          --tls-ca"
     )]
-    IncompleteForMembers(Mode),
+    IncompleteForMembers(TlsMode),
     /// Files are missing for this mode of clients.
     #[error(
         "TLS for clients is set to {0}, which needs a certificate and its key: give --serving-cert and --serving-key, or --tls-cert and \
          --tls-key"
     )]
-    IncompleteForClients(Mode),
-    /// The library refuses the versions of TLS.
+    IncompleteForClients(TlsMode),
+    /// The library rejects the versions of TLS.
     #[error("TLS is not available: {0}")]
     Unavailable(rustls::Error),
 }

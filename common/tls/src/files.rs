@@ -12,8 +12,8 @@ use rustls::{Error, InconsistentKeys};
 
 use crate::certificate::{has_key, has_p521_key, is_version_1};
 use crate::error::{PemError, TlsError};
-use crate::saved;
 use crate::secrets::pem_problem;
+use crate::text_encoding;
 
 /// The signs of an encrypted key: in PKCS #8, and in the traditional format of OpenSSL.
 const ENCRYPTED: [&str; 2] = ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
@@ -22,21 +22,21 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The meaning of a file that is named in the settings, but does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MissingFiles {
+pub(crate) enum MissingFilePolicy {
     /// It is an error.
     Fail,
     /// It is as if the file were not named.
-    AreNotGiven,
+    Ignore,
 }
 
-impl MissingFiles {
+impl MissingFilePolicy {
     /// Whether this file has to be read.
     pub(crate) fn is_given(self, path: &Path) -> bool {
         self == Self::Fail || path.exists()
     }
 }
 
-/// The only cryptography of all binaries.
+/// The crypto provider that all binaries use.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -48,7 +48,7 @@ pub fn ca_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsE
 
 /// The certificates in the contents of a file; at least one.
 pub(crate) fn certificates_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let text = saved::pem(contents);
+    let text = text_encoding::pem(contents);
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates = certificates.map_err(|error| malformed(&error))?;
     if certificates.is_empty() {
@@ -85,7 +85,7 @@ pub fn key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsError
 
 fn private_key(path: &Path) -> Result<Arc<dyn SigningKey>, TlsError> {
     let contents = read(path)?;
-    let text = saved::pem(&contents);
+    let text = text_encoding::pem(&contents);
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         _ if ENCRYPTED.iter().any(|sign| text.contains(sign)) => TlsError::EncryptedKey(path.into()),
         pem::Error::NoItemsFound => TlsError::File(path.into(), lacks("private key", &contents)),

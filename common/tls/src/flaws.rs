@@ -1,6 +1,6 @@
-//! Why others would refuse a certificate of this process, and whether it may replace its previous version. Pure.
+//! Why others would reject a certificate of this process, and whether it may replace its previous version. Pure.
 //!
-//! A new version is refused only for a flaw that the previous version does not have. So a flaw that does no harm in some setup, such as a
+//! A new version is rejected only for a flaw that the previous version does not have. So a flaw that does no harm in some setup, such as a
 //! missing `clientAuth` in a cluster of one node, never stops renewals.
 
 use std::path::Path;
@@ -9,22 +9,22 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 use time::OffsetDateTime;
 
-use crate::anchors::Anchors;
-use crate::certificate::{self, Usage};
+use crate::anchors::TrustAnchors;
+use crate::certificate::{self, CertificateUsage};
 
-/// A reason to refuse a certificate.
+/// A reason to reject a certificate.
 #[derive(Debug)]
-pub(crate) struct Flaw {
-    kind: Kind,
+pub(crate) struct CertificateFlaw {
+    kind: CertificateFlawKind,
     /// The rest of a sentence that begins with "the certificate". It also says what to do.
     why: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Kind {
-    Expired(Link),
-    NotValidYet(Link),
-    NotFor(Usage),
+enum CertificateFlawKind {
+    Expired(CertChainPosition),
+    NotValidYet(CertChainPosition),
+    NotFor(CertificateUsage),
     LacksHost(String),
     OtherHosts,
     Untrusted,
@@ -32,25 +32,25 @@ enum Kind {
 
 /// The place of a certificate in its chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum CertChainPosition {
     /// The certificate of this process.
     Own,
     Intermediate,
 }
 
-impl Flaw {
+impl CertificateFlaw {
     /// The message for the certificate in this file.
     pub(crate) fn in_file(&self, file: &Path) -> String {
         format!("the certificate in {} {}", file.display(), self.why)
     }
 
-    fn not_for(usage: Usage) -> Self {
+    fn not_for(usage: CertificateUsage) -> Self {
         let (side, name) = match usage {
-            Usage::Server => ("servers", "serverAuth"),
-            Usage::Client => ("clients", "clientAuth"),
+            CertificateUsage::Server => ("servers", "serverAuth"),
+            CertificateUsage::Client => ("clients", "clientAuth"),
         };
         Self {
-            kind: Kind::NotFor(usage),
+            kind: CertificateFlawKind::NotFor(usage),
             why: format!("is not for {side}: issue it with {name} in its extended key usage"),
         }
     }
@@ -58,34 +58,34 @@ impl Flaw {
 
 /// The requirements that a certificate has to meet.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Needs<'a> {
-    pub(crate) usages: &'a [Usage],
+pub(crate) struct CertificateRequirements<'a> {
+    pub(crate) usages: &'a [CertificateUsage],
     /// The host names and addresses at which others reach this process.
     pub(crate) hosts: &'a [String],
     /// The peer CA, for the certificate of a member. The CAs that clients trust are unknown.
-    pub(crate) peers: Option<&'a Anchors>,
+    pub(crate) peers: Option<&'a TrustAnchors>,
 }
 
-impl Needs<'_> {
+impl CertificateRequirements<'_> {
     /// The flaws of a certificate with its chain.
-    pub(crate) fn flaws(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Vec<Flaw> {
+    pub(crate) fn flaws(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Vec<CertificateFlaw> {
         let Some((own, links)) = chain.split_first() else {
             return Vec::new();
         };
         // Others have their own copy of a root.
         let intermediates = links.iter().filter(|link| !certificate::is_self_issued(link));
-        let mut flaws = Vec::from_iter(of_time(own, Link::Own, now));
-        flaws.extend(intermediates.filter_map(|link| of_time(link, Link::Intermediate, now)));
+        let mut flaws = Vec::from_iter(of_time(own, CertChainPosition::Own, now));
+        flaws.extend(intermediates.filter_map(|link| of_time(link, CertChainPosition::Intermediate, now)));
         for &usage in self.usages {
             if !certificate::allows(own, usage) {
-                flaws.push(Flaw::not_for(usage));
+                flaws.push(CertificateFlaw::not_for(usage));
             } else if let Some(Err(error)) = self.peers.map(|peers| peers.verify(own, links, usage, now)) {
                 flaws.extend(of_chain(&error, usage));
             }
         }
         let lacking = self.hosts.iter().filter(|host| !certificate::is_for(own, host));
-        flaws.extend(lacking.map(|host| Flaw {
-            kind: Kind::LacksHost(host.clone()),
+        flaws.extend(lacking.map(|host| CertificateFlaw {
+            kind: CertificateFlawKind::LacksHost(host.clone()),
             why: format!("is not for {host}, at which this server is reached: issue it with that name"),
         }));
         flaws
@@ -96,14 +96,14 @@ impl Needs<'_> {
         &self,
         new: &[CertificateDer<'_>],
         previous: &[CertificateDer<'_>],
-    ) -> Option<Flaw> {
+    ) -> Option<CertificateFlaw> {
         let new = new.first()?;
         let before = certificate::hosts(previous.first()?);
         let now = certificate::hosts(new);
         let mut known = before.iter().chain(self.hosts);
         let is_known = known.any(|host| now.contains(host) || certificate::is_for(new, host));
-        (!is_known && !before.is_empty()).then(|| Flaw {
-            kind: Kind::OtherHosts,
+        (!is_known && !before.is_empty()).then(|| CertificateFlaw {
+            kind: CertificateFlawKind::OtherHosts,
             why: "has no name of its previous version: issue it with the name at which this server is reached, or restart the server"
                 .to_owned(),
         })
@@ -111,35 +111,39 @@ impl Needs<'_> {
 }
 
 /// The first flaw of a new version that the previous version does not have.
-pub(crate) fn added(new: Vec<Flaw>, previous: &[Flaw]) -> Option<Flaw> {
+pub(crate) fn added(new: Vec<CertificateFlaw>, previous: &[CertificateFlaw]) -> Option<CertificateFlaw> {
     let mut new = new.into_iter();
-    new.find(|flaw| previous.iter().all(|known| known.kind != flaw.kind))
+    new.find(|defect| previous.iter().all(|known| known.kind != defect.kind))
 }
 
 /// The flaw of a certificate that has expired or is not valid yet.
-fn of_time(certificate: &CertificateDer<'_>, link: Link, now: UnixTime) -> Option<Flaw> {
+fn of_time(
+    certificate: &CertificateDer<'_>,
+    link: CertChainPosition,
+    now: UnixTime,
+) -> Option<CertificateFlaw> {
     let (from, until) = certificate::validity(certificate).ok()?.into_inner();
     let now = certificate::seconds(now);
     let whose = match link {
-        Link::Own => "",
-        Link::Intermediate => "has an intermediate CA that ",
+        CertChainPosition::Own => "",
+        CertChainPosition::Intermediate => "has an intermediate CA that ",
     };
     let (kind, why) = if now > until {
         let why = format!("{whose}has expired, on {}: renew it", date(until));
-        (Kind::Expired(link), why)
+        (CertificateFlawKind::Expired(link), why)
     } else if now < from {
         let why = format!(
             "{whose}is not valid yet, only from {}: wait, or check the clock",
             date(from)
         );
-        (Kind::NotValidYet(link), why)
+        (CertificateFlawKind::NotValidYet(link), why)
     } else {
         return None;
     };
-    Some(Flaw { kind, why })
+    Some(CertificateFlaw { kind, why })
 }
 
-fn of_chain(error: &Error, usage: Usage) -> Option<Flaw> {
+fn of_chain(error: &Error, usage: CertificateUsage) -> Option<CertificateFlaw> {
     use CertificateError as Why;
     let why = match error {
         // `of_time` finds these.
@@ -147,7 +151,7 @@ fn of_chain(error: &Error, usage: Usage) -> Option<Flaw> {
             Why::Expired | Why::ExpiredContext { .. } | Why::NotValidYet | Why::NotValidYetContext { .. },
         ) => return None,
         Error::InvalidCertificate(Why::InvalidPurpose | Why::InvalidPurposeContext { .. }) => {
-            return Some(Flaw::not_for(usage));
+            return Some(CertificateFlaw::not_for(usage));
         }
         Error::InvalidCertificate(Why::UnknownIssuer | Why::BadSignature) => {
             "has an issuer that members do not trust: it has to be signed by a CA in --tls-ca, not by the client CA, and be followed by \
@@ -157,8 +161,8 @@ fn of_chain(error: &Error, usage: Usage) -> Option<Flaw> {
         Error::Other(why) => format!("is refused by members, as {why}"),
         other => format!("is refused by members: {other}"),
     };
-    Some(Flaw {
-        kind: Kind::Untrusted,
+    Some(CertificateFlaw {
+        kind: CertificateFlawKind::Untrusted,
         why,
     })
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// have made the previous step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Mode {
+pub enum TlsMode {
     /// Plaintext only
     #[default]
     Off,
@@ -21,7 +21,7 @@ pub enum Mode {
     Require,
 }
 
-impl Mode {
+impl TlsMode {
     /// Whether calls without TLS are served.
     pub fn accepts_plaintext(self) -> bool {
         self != Self::Require
@@ -48,7 +48,7 @@ impl Mode {
     }
 }
 
-impl fmt::Display for Mode {
+impl fmt::Display for TlsMode {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.as_str())
     }
@@ -56,34 +56,34 @@ impl fmt::Display for Mode {
 
 /// The modes for the members of the cluster and for its clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Modes {
+pub struct TlsModes {
     /// For members.
-    pub peers: Mode,
+    pub peers: TlsMode,
     /// For clients.
-    pub clients: Mode,
+    pub clients: TlsMode,
 }
 
-impl Modes {
+impl TlsModes {
     /// Whether a port for this audience accepts TLS.
-    pub fn accept_tls(self, audience: Audience) -> bool {
-        self.of(audience).any(Mode::accepts_tls)
+    pub fn accept_tls(self, audience: PortAudience) -> bool {
+        self.of(audience).any(TlsMode::accepts_tls)
     }
 
     /// Whether a port for this audience accepts plaintext.
-    pub fn accept_plaintext(self, audience: Audience) -> bool {
-        self.of(audience).any(Mode::accepts_plaintext)
+    pub fn accept_plaintext(self, audience: PortAudience) -> bool {
+        self.of(audience).any(TlsMode::accepts_plaintext)
     }
 
-    fn of(self, audience: Audience) -> impl Iterator<Item = Mode> {
-        let peers = (audience != Audience::Clients).then_some(self.peers);
-        let clients = (audience != Audience::Members).then_some(self.clients);
+    fn of(self, audience: PortAudience) -> impl Iterator<Item = TlsMode> {
+        let peers = (audience != PortAudience::Clients).then_some(self.peers);
+        let clients = (audience != PortAudience::Members).then_some(self.clients);
         peers.into_iter().chain(clients)
     }
 }
 
 /// The callers that a port is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Audience {
+pub enum PortAudience {
     /// Members of the cluster.
     Members,
     /// Clients.
@@ -100,14 +100,14 @@ mod tests {
 
     #[test]
     fn shared_port_accepts_all_that_either_mode_accepts() {
-        let modes = Modes {
-            peers: Mode::Require,
-            clients: Mode::Off,
+        let modes = TlsModes {
+            peers: TlsMode::Require,
+            clients: TlsMode::Off,
         };
         for (audience, tls, plaintext) in [
-            (Audience::Members, true, false),
-            (Audience::Clients, false, true),
-            (Audience::Both, true, true),
+            (PortAudience::Members, true, false),
+            (PortAudience::Clients, false, true),
+            (PortAudience::Both, true, true),
         ] {
             let accepted = (modes.accept_tls(audience), modes.accept_plaintext(audience));
             assert_eq!(accepted, (tls, plaintext), "{audience:?}");

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 /// The state of a file: its inode, size, and time of modification. Kubernetes replaces a whole directory by changing a symbolic link, which
 /// changes the inode.
-type Stamp = Option<(u64, u64, i64, i64)>;
+type FileChangeStamp = Option<(u64, u64, i64, i64)>;
 
-/// Files that may change.
+/// Detects changes of a set of files.
 #[derive(Debug, Clone)]
-pub struct Changes {
-    files: Vec<(PathBuf, Stamp)>,
+pub struct FileChangeDetector {
+    files: Vec<(PathBuf, FileChangeStamp)>,
 }
 
-impl Changes {
+impl FileChangeDetector {
     /// Remembers the present state of these files.
     pub fn new(paths: impl IntoIterator<Item = PathBuf>) -> Self {
         let files = paths.into_iter().map(|path| {
@@ -38,7 +38,7 @@ impl Changes {
     }
 }
 
-fn stamp(path: &Path) -> Stamp {
+fn stamp(path: &Path) -> FileChangeStamp {
     let file = fs::metadata(path).ok()?;
     Some((file.ino(), file.size(), file.mtime(), file.mtime_nsec()))
 }
@@ -52,7 +52,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [first, second, link] = ["a", "b", "link"].map(|name| directory.path().join(name));
         fs::write(&first, "1").unwrap();
-        let mut changes = Changes::new([link.clone()]);
+        let mut changes = FileChangeDetector::new([link.clone()]);
         assert!(!changes.check());
         std::os::unix::fs::symlink(&first, &link).unwrap();
         assert!(changes.check() && !changes.check(), "it appeared");

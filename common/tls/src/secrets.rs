@@ -1,14 +1,14 @@
 //! Keeps keys, tokens and passwords out of messages.
 //!
-//! Errors go to logs and to `/status`, which needs no permission. So they quote neither a parser's opinion of a key, nor a secret that was
-//! given by mistake in place of a file name or as a part of a URL.
+//! Errors go to logs and to `/status`, which needs no permission. So they quote neither a parser's message about a key, nor a secret that
+//! was given by mistake in place of a file name or as a part of a URL.
 
 use std::borrow::Cow;
 use std::path::Path;
 
 use rustls::pki_types::pem;
 
-/// Stands in a message for a text that may be secret.
+/// Replaces text that may be secret in a message.
 pub const HIDDEN: &str = "[hidden]";
 /// Parts of a private key as PEM, and of any PEM file in Base64, as `kubectl get secret` prints it.
 const KEY_MARKERS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJT"];
@@ -26,7 +26,7 @@ pub fn contains_secret(text: &str) -> bool {
 }
 
 /// A path that could not be read, for a message. In `--tls-key "$KEY"`, the path is the key itself.
-pub fn shown_path(path: &Path) -> Cow<'_, str> {
+pub fn redacted_path(path: &Path) -> Cow<'_, str> {
     let text = path.to_string_lossy();
     if contains_secret(&text) {
         return format!("{HIDDEN} (a key or token was given instead of the name of its file)").into();
@@ -35,7 +35,7 @@ pub fn shown_path(path: &Path) -> Cow<'_, str> {
 }
 
 /// The value of a flag, for a message: no key or token, and a URL without user, password and query.
-pub fn shown_value(value: &str) -> Cow<'_, str> {
+pub fn redacted_value(value: &str) -> Cow<'_, str> {
     if contains_secret(value) {
         return HIDDEN.into();
     }
@@ -63,14 +63,14 @@ pub fn shown_value(value: &str) -> Cow<'_, str> {
     format!("{scheme}{address}{query}").into()
 }
 
-/// Removes secrets that were sent to a server from its answer. Short words, such as `Bearer`, are not taken for secrets.
-pub fn hide<'a>(answer: &[u8], sent: impl IntoIterator<Item = &'a str>) -> String {
+/// Removes secrets that were sent to a server from its response. Short words, such as `Bearer`, are not taken for secrets.
+pub fn hide<'a>(response: &[u8], sent: impl IntoIterator<Item = &'a str>) -> String {
     const SECRET_BYTES_MIN: usize = 8;
     let secrets = sent
         .into_iter()
         .flat_map(str::split_whitespace)
         .filter(|word| word.len() >= SECRET_BYTES_MIN);
-    secrets.fold(String::from_utf8_lossy(answer).into_owned(), |text, secret| {
+    secrets.fold(String::from_utf8_lossy(response).into_owned(), |text, secret| {
         text.replace(secret, HIDDEN)
     })
 }
@@ -110,7 +110,7 @@ mod tests {
             (&format!("MC4CAQAw{}", "A/".repeat(28)), "[hidden]"),
             ("Bearer eyJhbGc.eyJzdWI.c2ln-_", "[hidden]"),
         ] {
-            assert_eq!(shown_value(value), shown);
+            assert_eq!(redacted_value(value), shown);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The TLS settings of a running process, which follow their files.
+//! The TLS settings of a running process, which are reloaded when their files change.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,26 +11,26 @@ use rustls::pki_types::UnixTime;
 
 use crate::certificate::seconds;
 use crate::error::TlsError;
-use crate::files::MissingFiles;
-use crate::mode::{Mode, Modes};
-use crate::settings::{Files, Material, Settings};
+use crate::files::MissingFilePolicy;
+use crate::mode::{TlsMode, TlsModes};
+use crate::settings::{ActiveTlsSettings, TlsFiles, TlsKeyMaterial};
 
 /// The TLS settings that are in force, and their files. Clones share them.
 #[derive(Clone)]
-pub struct Security {
-    shared: Arc<Shared>,
+pub struct TlsReloader {
+    shared: Arc<TlsReloaderInner>,
 }
 
-struct Shared {
-    files: Files,
+struct TlsReloaderInner {
+    files: TlsFiles,
     /// The modes of the flags.
-    given: Modes,
-    state: Mutex<State>,
-    metrics: Metrics,
+    flag_modes: TlsModes,
+    state: Mutex<TlsReloaderState>,
+    metrics: TlsMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct TlsMetrics {
         /// Earliest end of the validity of this process's certificates, their intermediate CAs and the CAs that it trusts, in seconds since 1970; 0 without certificates
         expires: Gauge = "raftlog_certificate_expiry_seconds",
         /// Attempts to put changed certificates, keys or access rules in force that failed; the previous versions stay in force
@@ -38,37 +38,37 @@ raftlog_metrics::declare! {
     }
 }
 
-struct State {
-    settings: Arc<Settings>,
+struct TlsReloaderState {
+    settings: Arc<ActiveTlsSettings>,
     /// The latest problem with the files, until they are in force.
     problem: Option<String>,
 }
 
-impl Default for Security {
+impl Default for TlsReloader {
     /// Without TLS.
     fn default() -> Self {
-        Self::new(Files::default(), Modes::default())
+        Self::new(TlsFiles::default(), TlsModes::default())
     }
 }
 
-impl Security {
-    /// Nothing is in force until [`Security::load`] has read the files.
-    pub fn new(files: Files, given: Modes) -> Self {
-        let settings = Settings {
-            modes: Modes::default(),
+impl TlsReloader {
+    /// Nothing is in force until [`TlsReloader::load`] has read the files.
+    pub fn new(files: TlsFiles, flag_modes: TlsModes) -> Self {
+        let settings = ActiveTlsSettings {
+            modes: TlsModes::default(),
             material: Arc::default(),
             problem: None,
             end: tokio_util::sync::CancellationToken::new(),
         };
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(TlsReloaderInner {
                 files,
-                given,
-                state: Mutex::new(State {
+                flag_modes,
+                state: Mutex::new(TlsReloaderState {
                     settings: Arc::new(settings),
                     problem: None,
                 }),
-                metrics: Metrics::default(),
+                metrics: TlsMetrics::default(),
             }),
         }
     }
@@ -85,11 +85,11 @@ impl Security {
 
     /// Whether the flags ask for TLS.
     pub fn may_use_tls(&self) -> bool {
-        self.shared.given != Modes::default()
+        self.shared.flag_modes != TlsModes::default()
     }
 
     /// The settings in force.
-    pub fn current(&self) -> Arc<Settings> {
+    pub fn current(&self) -> Arc<ActiveTlsSettings> {
         Arc::clone(&self.lock().settings)
     }
 
@@ -116,20 +116,22 @@ impl Security {
 
     /// Reads the files. `peers` and `clients` replace the modes of the flags. If the files cannot be read, or their certificates are
     /// worse than those in force, the latter stay in force, if possible in the new modes.
-    pub fn load(&self, peers: Option<Mode>, clients: Option<Mode>) -> Result<(), TlsError> {
-        let Shared { files, given, .. } = &*self.shared;
-        let modes = Modes {
-            peers: peers.unwrap_or(given.peers),
-            clients: clients.unwrap_or(given.clients),
+    pub fn load(&self, peers: Option<TlsMode>, clients: Option<TlsMode>) -> Result<(), TlsError> {
+        let TlsReloaderInner {
+            files, flag_modes, ..
+        } = &*self.shared;
+        let modes = TlsModes {
+            peers: peers.unwrap_or(flag_modes.peers),
+            clients: clients.unwrap_or(flag_modes.clients),
         };
         let now = UnixTime::now();
         let install = |material| {
-            let settings = Settings::new(modes, material, files, now)?;
+            let settings = ActiveTlsSettings::new(modes, material, files, now)?;
             self.install(settings);
             Ok(())
         };
         let latest = self.current();
-        match Material::read(files, missing_files(modes), &latest.material, now) {
+        match TlsKeyMaterial::read(files, missing_files(modes), &latest.material, now) {
             Ok(material) => install(Arc::new(material)),
             Err(why) => {
                 if latest.modes != modes {
@@ -141,8 +143,8 @@ impl Security {
         }
     }
 
-    /// Reads unchanged files again if time may have changed their verdict: a certificate expires, or becomes valid.
-    pub fn review(&self) {
+    /// Reads unchanged files again if their validity may have changed over time: a certificate expires, or becomes valid.
+    pub fn recheck_validity(&self) {
         let files = &self.shared.files;
         let latest = self.current();
         let now = UnixTime::now();
@@ -150,9 +152,9 @@ impl Security {
         if latest.problem.is_none() && !has_expired {
             return;
         }
-        let material = Material::read(files, missing_files(latest.modes), &latest.material, now);
-        let settings =
-            material.and_then(|material| Settings::new(latest.modes, Arc::new(material), files, now));
+        let material = TlsKeyMaterial::read(files, missing_files(latest.modes), &latest.material, now);
+        let settings = material
+            .and_then(|material| ActiveTlsSettings::new(latest.modes, Arc::new(material), files, now));
         if let Ok(settings) = settings
             && settings.problem != latest.problem
         {
@@ -160,7 +162,7 @@ impl Security {
         }
     }
 
-    fn install(&self, settings: Settings) {
+    fn install(&self, settings: ActiveTlsSettings) {
         self.shared
             .metrics
             .expires
@@ -176,21 +178,21 @@ impl Security {
         before.end.cancel();
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, TlsReloaderState> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Files may be missing while TLS is off for members and clients: Kubernetes adds them later.
-fn missing_files(modes: Modes) -> MissingFiles {
-    if modes == Modes::default() {
-        MissingFiles::AreNotGiven
+fn missing_files(modes: TlsModes) -> MissingFilePolicy {
+    if modes == TlsModes::default() {
+        MissingFilePolicy::Ignore
     } else {
-        MissingFiles::Fail
+        MissingFilePolicy::Fail
     }
 }
 
-impl fmt::Debug for Security {
+impl fmt::Debug for TlsReloader {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("Security")

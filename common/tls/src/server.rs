@@ -13,24 +13,24 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, Sign
 use crate::certificate::issuer;
 use crate::error::TlsError;
 use crate::files::provider;
-use crate::trust::Trust;
-use crate::version::Version;
+use crate::trust::TrustStore;
+use crate::version::TlsVersion;
 
 /// The only protocol after the handshake: HTTP/2.
 pub(crate) const PROTOCOL: &[u8] = b"h2";
 
 /// A certificate with the names of all issuers in its chain.
-type Issued = (Vec<Vec<u8>>, Arc<CertifiedKey>);
+type CertWithIssuers = (Vec<Vec<u8>>, Arc<CertifiedKey>);
 
 #[derive(Debug)]
-pub(crate) struct Certificates {
+pub(crate) struct ServerCertResolver {
     /// The certificate for members of the cluster, and then those for clients.
-    all: Vec<Issued>,
+    all: Vec<CertWithIssuers>,
     /// The certificate for clients that list no CA, or no CA of these certificates.
     default: Arc<CertifiedKey>,
 }
 
-impl Certificates {
+impl ServerCertResolver {
     /// If there is no certificate for clients, they get the certificate for members. Returns `None` if there is no certificate at all.
     pub(crate) fn new<'a>(
         peer: Option<Arc<CertifiedKey>>,
@@ -40,19 +40,19 @@ impl Certificates {
         let Some(default) = first.clone().or_else(|| peer.clone()) else {
             return Ok(None);
         };
-        let with_issuers = |pair: Arc<CertifiedKey>| -> Result<Issued, TlsError> {
+        let with_issuers = |pair: Arc<CertifiedKey>| -> Result<CertWithIssuers, TlsError> {
             let issuers: Result<Vec<_>, TlsError> = pair.cert.iter().map(issuer).collect();
             Ok((issuers?, pair))
         };
         let all = peer.into_iter().chain(first).chain(serving.cloned());
-        let all: Result<Vec<Issued>, TlsError> = all.map(with_issuers).collect();
+        let all: Result<Vec<CertWithIssuers>, TlsError> = all.map(with_issuers).collect();
         Ok(Some(Self { all: all?, default }))
     }
 }
 
 /// Clients of this project list the CAs that they trust in their `ClientHello`. So a member gets the certificate for members, on a port
 /// that serves clients as well.
-impl ResolvesServerCert for Certificates {
+impl ResolvesServerCert for ServerCertResolver {
     fn resolve(&self, greeting: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let accepted = greeting.certificate_authorities().unwrap_or_default();
         let is_accepted = |issuer: &Vec<u8>| accepted.iter().any(|name| name.as_ref() == issuer.as_slice());
@@ -64,12 +64,12 @@ impl ResolvesServerCert for Certificates {
 
 /// The settings for the handshakes of a server.
 pub(crate) fn config(
-    certificates: Arc<Certificates>,
-    trust: &Trust,
-    oldest: Version,
+    certificates: Arc<ServerCertResolver>,
+    trust: &TrustStore,
+    oldest: TlsVersion,
 ) -> Result<ServerConfig, TlsError> {
     let provider = provider();
-    let verifier = AnyCertificate {
+    let verifier = DeferredClientCertVerifier {
         algorithms: provider.signature_verification_algorithms,
         hints: trust.hints(),
     };
@@ -85,14 +85,14 @@ pub(crate) fn config(
     Ok(config)
 }
 
-/// Accepts every client that holds the key of its certificate, if it shows a certificate. [`Trust::identify`] judges the certificate.
+/// Accepts every client that holds the key of its certificate, if it presents one. [`TrustStore::identify`] verifies the certificate later.
 #[derive(Debug)]
-struct AnyCertificate {
+struct DeferredClientCertVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     hints: Vec<DistinguishedName>,
 }
 
-impl ClientCertVerifier for AnyCertificate {
+impl ClientCertVerifier for DeferredClientCertVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -6,27 +6,27 @@ use std::sync::Arc;
 use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 
-use crate::certificate::Usage;
+use crate::certificate::CertificateUsage;
 use crate::error::TlsError;
-use crate::files::{MissingFiles, key_pair};
-use crate::flaws::{self, Flaw, Needs};
+use crate::files::{MissingFilePolicy, key_pair};
+use crate::flaws::{self, CertificateFlaw, CertificateRequirements};
 
 /// The certificates for clients, in the order of preference.
 #[derive(Debug, Default)]
-pub(crate) struct Serving {
+pub(crate) struct ServingCertificates {
     /// A slot for each pair of files; empty if the pair was never usable.
     slots: Vec<Option<Arc<CertifiedKey>>>,
     /// Why a preferred pair is not in use.
     pub(crate) problem: Option<String>,
 }
 
-impl Serving {
+impl ServingCertificates {
     /// Reads the pairs of certificate and key. A pair is usable if it can be read, and is no worse for a server at `hosts` than its
     /// previous version. It is an error if pairs are given and none is usable. Otherwise an unusable pair keeps its previous version or is
     /// left out, so that a wrong certificate of a user does not keep a process from starting, nor from renewing other certificates.
     pub(crate) fn read(
         pairs: &[(&PathBuf, &PathBuf)],
-        missing: MissingFiles,
+        missing: MissingFilePolicy,
         previous: &Self,
         hosts: &[String],
         now: UnixTime,
@@ -36,7 +36,7 @@ impl Serving {
             let pair = key_pair(certificate, key)?;
             let before = previous(slot).map(|before| flaws(&before, hosts, now));
             match before.and_then(|before| flaws::added(flaws(&pair, hosts, now), &before)) {
-                Some(flaw) => Err(TlsError::Worse(flaw.in_file(certificate))),
+                Some(defect) => Err(TlsError::Worse(defect.in_file(certificate))),
                 None => Ok(Arc::new(pair)),
             }
         };
@@ -81,7 +81,7 @@ impl Serving {
         self.slots.iter().flatten()
     }
 
-    /// Why clients refuse a certificate in use. `files` has the file of each.
+    /// Why clients reject a certificate in use. `files` has the file of each.
     pub(crate) fn flaw(&self, files: &[PathBuf], now: UnixTime) -> Option<String> {
         let mut slots = self.slots.iter().zip(files);
         // Clients may use any name, such as that of a load balancer.
@@ -89,9 +89,9 @@ impl Serving {
     }
 }
 
-fn flaws(pair: &CertifiedKey, hosts: &[String], now: UnixTime) -> Vec<Flaw> {
-    let needs = Needs {
-        usages: &[Usage::Server],
+fn flaws(pair: &CertifiedKey, hosts: &[String], now: UnixTime) -> Vec<CertificateFlaw> {
+    let needs = CertificateRequirements {
+        usages: &[CertificateUsage::Server],
         hosts,
         peers: None,
     };
@@ -104,24 +104,24 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use crate::ca::{Ca, Purpose};
+    use crate::ca::{CertificateAuthority, CertificatePurpose};
 
     use super::*;
 
     fn read(
         pairs: &[(&PathBuf, &PathBuf)],
-        missing: MissingFiles,
-        previous: &Serving,
-    ) -> Result<Serving, TlsError> {
-        Serving::read(pairs, missing, previous, &[], UnixTime::now())
+        missing: MissingFilePolicy,
+        previous: &ServingCertificates,
+    ) -> Result<ServingCertificates, TlsError> {
+        ServingCertificates::read(pairs, missing, previous, &[], UnixTime::now())
     }
 
     /// Writes a new certificate with its key.
     fn write(directory: &Path, name: &str) -> [PathBuf; 2] {
         let now = SystemTime::now();
-        let authority = Ca::create(name, now).unwrap();
+        let authority = CertificateAuthority::create(name, now).unwrap();
         let pair = authority
-            .issue(name, &["localhost".to_owned()], Purpose::Server, now)
+            .issue(name, &["localhost".to_owned()], CertificatePurpose::Server, now)
             .unwrap();
         let files = ["crt", "key"].map(|kind| directory.join(format!("{name}.{kind}")));
         fs::write(&files[0], pair.certificate).unwrap();
@@ -134,8 +134,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [own, operators] = ["own", "operators"].map(|name| write(directory.path(), name));
         let pairs = [(&own[0], &own[1]), (&operators[0], &operators[1])];
-        let first = |serving: &Serving| serving.pairs().next().unwrap().cert[0].clone();
-        let good = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
+        let first = |serving: &ServingCertificates| serving.pairs().next().unwrap().cert[0].clone();
+        let good = read(&pairs, MissingFilePolicy::Fail, &ServingCertificates::default()).unwrap();
         assert_eq!((good.pairs().count(), good.problem.as_ref()), (2, None));
 
         let key = fs::read(&own[1]).unwrap();
@@ -145,7 +145,7 @@ mod tests {
                 "no text" => fs::write(&own[1], "x").unwrap(),
                 _ => fs::remove_file(&own[1]).unwrap(),
             }
-            let started = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
+            let started = read(&pairs, MissingFilePolicy::Fail, &ServingCertificates::default()).unwrap();
             assert_eq!(started.pairs().count(), 1, "{corruption}");
             assert_ne!(first(&started), first(&good), "{corruption}");
             let problem = started.problem.unwrap();
@@ -153,28 +153,28 @@ mod tests {
                 problem.contains("own.key") && problem.contains("clients get that in"),
                 "{problem}"
             );
-            let running = read(&pairs, MissingFiles::Fail, &good).unwrap();
+            let running = read(&pairs, MissingFilePolicy::Fail, &good).unwrap();
             assert_eq!(first(&running), first(&good), "{corruption}");
             let problem = running.problem.unwrap();
             assert!(problem.contains("previous version"), "{problem}");
             assert!(
-                read(&pairs[..1], MissingFiles::Fail, &good).is_err(),
+                read(&pairs[..1], MissingFilePolicy::Fail, &good).is_err(),
                 "{corruption}: a single pair"
             );
         }
         fs::write(&own[1], key).unwrap();
         let operators_key = fs::read(&operators[1]).unwrap();
         fs::write(&operators[1], "x").unwrap();
-        let with_wrong_next = read(&pairs, MissingFiles::Fail, &good).unwrap();
+        let with_wrong_next = read(&pairs, MissingFilePolicy::Fail, &good).unwrap();
         assert!(with_wrong_next.problem.unwrap().contains("operators.key"));
         fs::write(&operators[1], operators_key).unwrap();
         fs::remove_file(&operators[0]).unwrap();
-        let without_next = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
+        let without_next = read(&pairs, MissingFilePolicy::Fail, &ServingCertificates::default()).unwrap();
         assert_eq!(first(&without_next), first(&good));
         assert_eq!(without_next.problem, None, "the preferred pair is in use");
         fs::remove_file(&own[0]).unwrap();
-        assert!(read(&pairs, MissingFiles::Fail, &Serving::default()).is_err());
-        let without_any = read(&pairs, MissingFiles::AreNotGiven, &Serving::default()).unwrap();
+        assert!(read(&pairs, MissingFilePolicy::Fail, &ServingCertificates::default()).is_err());
+        let without_any = read(&pairs, MissingFilePolicy::Ignore, &ServingCertificates::default()).unwrap();
         assert_eq!((without_any.pairs().count(), without_any.problem), (0, None));
     }
 }

@@ -9,20 +9,20 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 
-use crate::certificate::{Usage, validity};
-use crate::client::Client;
+use crate::certificate::{CertificateUsage, validity};
+use crate::client::TlsClient;
 use crate::error::TlsError;
-use crate::files::{MissingFiles, ca_certificates, key_pair};
-use crate::flaws::{self, Needs};
-use crate::mode::{Audience, Mode, Modes};
-use crate::server::{self, Certificates};
-use crate::serving::Serving;
-use crate::trust::{Presented, Trust};
-use crate::version::Version;
+use crate::files::{MissingFilePolicy, ca_certificates, key_pair};
+use crate::flaws::{self, CertificateRequirements};
+use crate::mode::{PortAudience, TlsMode, TlsModes};
+use crate::server::{self, ServerCertResolver};
+use crate::serving::ServingCertificates;
+use crate::trust::{ClientCertIdentity, TrustStore};
+use crate::version::TlsVersion;
 
 /// The files with certificates and keys, and what they are used for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Files {
+pub struct TlsFiles {
     /// The certificate of this member, which other members see.
     pub peer_cert: Option<PathBuf>,
     /// Its key.
@@ -43,10 +43,10 @@ pub struct Files {
     /// Hosts at which clients may reach the process. A certificate need not be for them, but a renewal must not lose them.
     pub client_hosts: Vec<String>,
     /// The oldest version of TLS that clients may use.
-    pub min_version: Version,
+    pub min_version: TlsVersion,
 }
 
-impl Files {
+impl TlsFiles {
     /// All paths that are given.
     pub fn paths(&self) -> Vec<PathBuf> {
         let Self {
@@ -90,8 +90,8 @@ impl Files {
 
 /// The certificates, keys and CAs in the files.
 #[derive(Debug, Default)]
-pub(crate) struct Material {
-    trust: Trust,
+pub(crate) struct TlsKeyMaterial {
+    trust: TrustStore,
     /// The earliest end of the validity of an own certificate, in seconds since 1970.
     expires: Option<i64>,
     /// The earliest end of the validity of an own certificate, a certificate in its chain, or a trusted CA.
@@ -100,15 +100,15 @@ pub(crate) struct Material {
     server: Option<Arc<ServerConfig>>,
     /// For ports on which clients may use an older version of TLS.
     server_for_clients: Option<Arc<ServerConfig>>,
-    client: Option<Client>,
-    serving: Serving,
+    client: Option<TlsClient>,
+    serving: ServingCertificates,
 }
 
-impl Material {
-    /// Reads the files. `previous` is the material in force: this fails if others would refuse a certificate now for a new reason.
+impl TlsKeyMaterial {
+    /// Reads the files. `previous` is the material in force: this fails if others would reject a certificate now for a new reason.
     pub(crate) fn read(
-        files: &Files,
-        missing: MissingFiles,
+        files: &TlsFiles,
+        missing: MissingFilePolicy,
         previous: &Self,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
@@ -125,18 +125,19 @@ impl Material {
         };
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
-        let serving = Serving::read(&serving, missing, &previous.serving, &files.client_hosts, now)?;
+        let serving =
+            ServingCertificates::read(&serving, missing, &previous.serving, &files.client_hosts, now)?;
         let peer_ca = roots(&files.peer_ca)?;
         let client_ca = roots(&files.client_ca)?;
-        let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
+        let trust = TrustStore::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
         let chains = || peer.iter().chain(serving.pairs()).map(|pair| &pair.cert);
         let expires = earliest_end(chains().filter_map(|chain| chain.first()));
         let any_expires = earliest_end(chains().flatten().chain(trust.certificates()));
         let client = match &trust.peers {
-            Some(anchors) if peer.is_some() => Some(Client::trusting(anchors.clone(), peer.clone())?),
+            Some(anchors) if peer.is_some() => Some(TlsClient::trusting(anchors.clone(), peer.clone())?),
             _ => None,
         };
-        let certificates = Certificates::new(peer.clone(), serving.pairs())?.map(Arc::new);
+        let certificates = ServerCertResolver::new(peer.clone(), serving.pairs())?.map(Arc::new);
         let server = |oldest| {
             let config = certificates
                 .clone()
@@ -147,29 +148,29 @@ impl Material {
             expires,
             any_expires,
             peer,
-            server: server(Version::Tls13)?,
+            server: server(TlsVersion::Tls13)?,
             server_for_clients: server(files.min_version)?,
             client,
             serving,
             trust,
         };
-        let worsening = material.worsening(files, previous, now);
+        let worsening = material.new_flaw(files, previous, now);
         worsening.map(TlsError::Worse).map_or(Ok(material), Err)
     }
 
     /// The requirements for the certificate of a member. Without a peer CA, the certificate only serves clients.
-    fn of_member<'a>(&'a self, files: &Files, hosts: &'a [String]) -> Needs<'a> {
+    fn of_member<'a>(&'a self, files: &TlsFiles, hosts: &'a [String]) -> CertificateRequirements<'a> {
         let peers = self.trust.peers.as_ref();
-        let usages: &[Usage] = if peers.is_some() && files.for_dialing {
-            &[Usage::Server, Usage::Client]
+        let usages: &[CertificateUsage] = if peers.is_some() && files.for_dialing {
+            &[CertificateUsage::Server, CertificateUsage::Client]
         } else {
-            &[Usage::Server]
+            &[CertificateUsage::Server]
         };
-        Needs { usages, hosts, peers }
+        CertificateRequirements { usages, hosts, peers }
     }
 
-    /// Why others would refuse the certificate of this member, if they had no such reason before. The cause may also be the peer CA.
-    fn worsening(&self, files: &Files, previous: &Self, now: UnixTime) -> Option<String> {
+    /// Why others would reject the certificate of this member, if they had no such reason before. The cause may also be the peer CA.
+    fn new_flaw(&self, files: &TlsFiles, previous: &Self, now: UnixTime) -> Option<String> {
         let new = &self.peer.as_ref()?.cert;
         let before = &previous.peer.as_ref()?.cert;
         let mut hosts = Vec::from_iter(files.peer_host.clone());
@@ -178,37 +179,37 @@ impl Material {
         }
         let needs = self.of_member(files, &hosts);
         let known = previous.of_member(files, &hosts).flaws(before, now);
-        let flaw = flaws::added(needs.flaws(new, now), &known).or_else(|| needs.renaming(new, before))?;
-        Some(flaw.in_file(files.peer_cert.as_ref()?))
+        let defect = flaws::added(needs.flaws(new, now), &known).or_else(|| needs.renaming(new, before))?;
+        Some(defect.in_file(files.peer_cert.as_ref()?))
     }
 
-    /// Why others refuse a certificate that is in use in these modes.
-    fn flaw(&self, files: &Files, modes: Modes, now: UnixTime) -> Option<String> {
-        let of_peer = |needs: Needs<'_>| {
+    /// Why others reject a certificate that is in use in these modes.
+    fn flaw(&self, files: &TlsFiles, modes: TlsModes, now: UnixTime) -> Option<String> {
+        let of_peer = |needs: CertificateRequirements<'_>| {
             let flaws = needs.flaws(&self.peer.as_ref()?.cert, now);
             Some(flaws.first()?.in_file(files.peer_cert.as_ref()?))
         };
         let for_members = || of_peer(self.of_member(files, files.peer_host.as_slice()));
         let for_clients = || match self.serving.pairs().next() {
             Some(_) => self.serving.flaw(&files.serving_cert, now),
-            None => of_peer(Needs {
-                usages: &[Usage::Server],
+            None => of_peer(CertificateRequirements {
+                usages: &[CertificateUsage::Server],
                 hosts: &[],
                 peers: None,
             }),
         };
-        let flaw = modes.peers.accepts_tls().then(for_members).flatten();
-        flaw.or_else(|| modes.clients.accepts_tls().then(for_clients).flatten())
+        let defect = modes.peers.accepts_tls().then(for_members).flatten();
+        defect.or_else(|| modes.clients.accepts_tls().then(for_clients).flatten())
     }
 
     /// Checks that the material suffices for the modes.
-    fn check(&self, modes: Modes, for_dialing: bool) -> Result<(), TlsError> {
-        let Modes { peers, clients } = modes;
+    fn check(&self, modes: TlsModes, for_dialing: bool) -> Result<(), TlsError> {
+        let TlsModes { peers, clients } = modes;
         let is_complete = self.server.is_some() && !self.trust.peer_ca_fingerprints().is_empty();
-        if peers != Mode::Off && !(is_complete && (self.client.is_some() || !for_dialing)) {
+        if peers != TlsMode::Off && !(is_complete && (self.client.is_some() || !for_dialing)) {
             return Err(TlsError::IncompleteForMembers(peers));
         }
-        if clients != Mode::Off && self.server.is_none() {
+        if clients != TlsMode::Off && self.server.is_none() {
             return Err(TlsError::IncompleteForClients(clients));
         }
         Ok(())
@@ -222,30 +223,30 @@ fn earliest_end<'a>(certificates: impl Iterator<Item = &'a CertificateDer<'stati
 
 /// The settings that are in force.
 #[derive(Debug)]
-pub struct Settings {
+pub struct ActiveTlsSettings {
     /// Which connections are accepted, and made.
-    pub modes: Modes,
-    pub(crate) material: Arc<Material>,
-    /// Why others refuse a certificate in use, or why a preferred certificate for clients is not in use.
+    pub modes: TlsModes,
+    pub(crate) material: Arc<TlsKeyMaterial>,
+    /// Why others reject a certificate in use, or why a preferred certificate for clients is not in use.
     pub(crate) problem: Option<String>,
     /// Cancelled once other settings are in force.
     pub(crate) end: CancellationToken,
 }
 
-impl Settings {
+impl ActiveTlsSettings {
     /// A flawed certificate is better than none: the clock may be wrong for a moment, or nobody may depend on what it lacks.
     pub(crate) fn new(
-        modes: Modes,
-        material: Arc<Material>,
-        files: &Files,
+        modes: TlsModes,
+        material: Arc<TlsKeyMaterial>,
+        files: &TlsFiles,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
         material.check(modes, files.for_dialing)?;
-        let flaw = material.flaw(files, modes, now);
-        let flaw = flaw.map(|flaw| format!("connections with TLS may fail, as {flaw}"));
+        let defect = material.flaw(files, modes, now);
+        let defect = defect.map(|defect| format!("connections with TLS may fail, as {defect}"));
         Ok(Self {
             modes,
-            problem: flaw.or_else(|| material.serving.problem.clone()),
+            problem: defect.or_else(|| material.serving.problem.clone()),
             material,
             end: CancellationToken::new(),
         })
@@ -263,9 +264,9 @@ impl Settings {
     }
 
     /// The settings for handshakes on a port for this audience; `None` if the port accepts no TLS.
-    pub fn server(&self, audience: Audience) -> Option<&Arc<ServerConfig>> {
+    pub fn server(&self, audience: PortAudience) -> Option<&Arc<ServerConfig>> {
         let config = match audience {
-            Audience::Clients | Audience::Both if self.modes.clients.accepts_tls() => {
+            PortAudience::Clients | PortAudience::Both if self.modes.clients.accepts_tls() => {
                 &self.material.server_for_clients
             }
             _ => &self.material.server,
@@ -274,12 +275,12 @@ impl Settings {
     }
 
     /// How to connect to members with TLS; `None` without a certificate.
-    pub fn client(&self) -> Option<&Client> {
+    pub fn client(&self) -> Option<&TlsClient> {
         self.material.client.as_ref()
     }
 
     /// How to connect to members; `None` for connections without TLS.
-    pub fn to_members(&self) -> Option<&Client> {
+    pub fn to_members(&self) -> Option<&TlsClient> {
         self.client().filter(|_| self.modes.peers.dials_tls())
     }
 
@@ -288,8 +289,8 @@ impl Settings {
         self.end.clone().cancelled_owned()
     }
 
-    /// Judges the certificate chain that a client has shown at that time.
-    pub fn identify(&self, chain: &[CertificateDer<'static>], at: UnixTime) -> Presented {
+    /// Verifies the certificate chain that a client presented at that time.
+    pub fn identify(&self, chain: &[CertificateDer<'static>], at: UnixTime) -> ClientCertIdentity {
         self.material.trust.identify(chain, at)
     }
 }

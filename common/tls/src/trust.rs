@@ -5,34 +5,34 @@ use std::sync::{Arc, Once};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error};
 
-use crate::anchors::Anchors;
-use crate::certificate::{Names, Usage, fingerprint, vouches_for};
+use crate::anchors::TrustAnchors;
+use crate::certificate::{CertificateNames, CertificateUsage, fingerprint, vouches_for};
 use crate::error::{TlsError, USABLE_KEYS};
 
 /// The identity that a client has shown by a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Presented {
-    /// It has shown no certificate.
+pub enum ClientCertIdentity {
+    /// The client presented no certificate.
     Nothing,
     /// A member of the cluster, or its operator: its chain leads to the peer CA, and not through the client CA.
     Member,
     /// A client: the client CA has signed its certificate.
-    Client(Arc<Names>),
+    Client(Arc<CertificateNames>),
     /// The certificate is not accepted. The text says why, for the client.
     Rejected(String),
 }
 
 /// The CAs that a server trusts.
 #[derive(Debug, Clone, Default)]
-pub struct Trust {
+pub struct TrustStore {
     /// Trusts no chain through the client CA, which a common root may have signed.
-    pub(crate) peers: Option<Anchors>,
-    clients: Option<Anchors>,
+    pub(crate) peers: Option<TrustAnchors>,
+    clients: Option<TrustAnchors>,
     /// The fingerprints of the peer CAs.
     fingerprints: Vec<String>,
 }
 
-impl Trust {
+impl TrustStore {
     /// Trusts the certificates of these CAs. A client CA must not be a peer CA, nor be signed by a peer CA.
     pub fn new(
         peers: Option<&[CertificateDer<'static>]>,
@@ -45,20 +45,20 @@ impl Trust {
                 }
             }
         }
-        let of_peers = |roots| Anchors::new("peer CA", roots)?.barring(clients.unwrap_or_default());
+        let of_peers = |roots| TrustAnchors::new("peer CA", roots)?.denying(clients.unwrap_or_default());
         Ok(Self {
             peers: peers.map(of_peers).transpose()?,
             clients: clients
-                .map(|roots| Anchors::new("client CA", roots))
+                .map(|roots| TrustAnchors::new("client CA", roots))
                 .transpose()?,
             fingerprints: peers.unwrap_or_default().iter().map(fingerprint).collect(),
         })
     }
 
-    /// Also refuses as members those that `previous` refused: replacing a client CA revokes its clients, and must not promote them.
+    /// Also rejects as members those that `previous` rejected: replacing a client CA revokes its clients, and must not promote them.
     pub(crate) fn after(mut self, previous: &Self) -> Self {
         if let (Some(peers), Some(previous)) = (&mut self.peers, &previous.peers) {
-            peers.keep_barring(previous);
+            peers.keep_denying(previous);
         }
         self
     }
@@ -74,8 +74,12 @@ impl Trust {
         if WARNED.is_completed() || links.is_empty() {
             return;
         }
-        let peers = self.peers.clone().and_then(|peers| peers.barring(&[]).ok());
-        if peers.is_some_and(|peers| peers.verify(certificate, links, Usage::Client, now).is_ok()) {
+        let peers = self.peers.clone().and_then(|peers| peers.denying(&[]).ok());
+        if peers.is_some_and(|peers| {
+            peers
+                .verify(certificate, links, CertificateUsage::Client, now)
+                .is_ok()
+        }) {
             WARNED.call_once(|| {
                 tracing::warn!(
                     "The CA in --tls-ca is also above the client CA. Certificates of any other CA below it count as members, after a \
@@ -90,50 +94,52 @@ impl Trust {
         &self.fingerprints
     }
 
-    /// Judges the certificate chain of a client.
-    pub fn identify(&self, chain: &[CertificateDer<'static>], now: UnixTime) -> Presented {
+    /// Verifies the certificate chain of a client.
+    pub fn identify(&self, chain: &[CertificateDer<'static>], now: UnixTime) -> ClientCertIdentity {
         let Some((certificate, intermediates)) = chain.split_first() else {
-            return Presented::Nothing;
+            return ClientCertIdentity::Nothing;
         };
-        let judge = |anchors: &Option<Anchors>| match anchors {
-            Some(anchors) => anchors.verify(certificate, intermediates, Usage::Client, now),
+        let judge = |anchors: &Option<TrustAnchors>| match anchors {
+            Some(anchors) => anchors.verify(certificate, intermediates, CertificateUsage::Client, now),
             None => Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)),
         };
         let as_member = judge(&self.peers);
         if as_member.is_ok() {
-            return Presented::Member;
+            return ClientCertIdentity::Member;
         }
-        let names = Names::of(certificate);
+        let names = CertificateNames::of(certificate);
         let label = names
             .as_ref()
-            .map_or_else(|_| "without a name".to_owned(), Names::label);
+            .map_or_else(|_| "without a name".to_owned(), CertificateNames::label);
         let as_client = judge(&self.clients);
         match (as_client, names) {
             (Ok(()), Ok(names)) => {
                 self.warn_of_common_root(certificate, intermediates, now);
-                Presented::Client(Arc::new(names))
+                ClientCertIdentity::Client(Arc::new(names))
             }
-            (Ok(()), Err(why)) => Presented::Rejected(format!("the client's certificate is refused: {why}")),
+            (Ok(()), Err(why)) => {
+                ClientCertIdentity::Rejected(format!("the client's certificate is refused: {why}"))
+            }
             (Err(as_client), _) => {
                 let errors = [as_member.err(), Some(as_client)].into_iter().flatten();
                 // The error of a CA that knows the certificate is more informative.
                 let why = errors.max_by_key(|error| !is_unknown(error));
-                Presented::Rejected(refusal(&label, why.as_ref()))
+                ClientCertIdentity::Rejected(rejection(&label, why.as_ref()))
             }
         }
     }
 
     /// The names of the CAs, which servers send so that clients choose the right certificate.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
-        self.all().flat_map(Anchors::subjects).collect()
+        self.all().flat_map(TrustAnchors::subjects).collect()
     }
 
     /// The certificates of all CAs.
     pub(crate) fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
-        self.all().flat_map(Anchors::certificates)
+        self.all().flat_map(TrustAnchors::certificates)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Anchors> {
+    fn all(&self) -> impl Iterator<Item = &TrustAnchors> {
         self.peers.iter().chain(&self.clients)
     }
 }
@@ -142,7 +148,7 @@ fn is_unknown(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer))
 }
 
-fn refusal(label: &str, why: Option<&Error>) -> String {
+fn rejection(label: &str, why: Option<&Error>) -> String {
     let why = match why {
         Some(Error::InvalidCertificate(why)) => match why {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -175,7 +181,7 @@ fn refusal(label: &str, why: Option<&Error>) -> String {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use crate::ca::{Ca as Signer, Purpose, VALIDITY};
+    use crate::ca::{CertificateAuthority, CertificatePurpose, VALIDITY};
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;
@@ -184,7 +190,11 @@ mod tests {
         CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()
     }
 
-    fn chain(signer: &Signer, purpose: Purpose, at: SystemTime) -> Vec<CertificateDer<'static>> {
+    fn chain(
+        signer: &CertificateAuthority,
+        purpose: CertificatePurpose,
+        at: SystemTime,
+    ) -> Vec<CertificateDer<'static>> {
         let names = ["ops.example".to_owned(), "spiffe://shop/ops".to_owned()];
         vec![certificate(
             &signer.issue("ops", &names, purpose, at).unwrap().certificate,
@@ -196,38 +206,47 @@ mod tests {
         let now = SystemTime::now();
         let day = Duration::from_hours(24);
         let [peers, clients, other] =
-            ["peers", "clients", "other"].map(|name| Signer::create(name, now).unwrap());
+            ["peers", "clients", "other"].map(|name| CertificateAuthority::create(name, now).unwrap());
         let [of_peers, of_clients] =
             [&peers, &clients].map(|signer| [certificate(&signer.pair().certificate)]);
-        let trust = Trust::new(Some(&of_peers), Some(&of_clients)).unwrap();
+        let trust = TrustStore::new(Some(&of_peers), Some(&of_clients)).unwrap();
         let identify = |chain: &[CertificateDer<'static>]| trust.identify(chain, UnixTime::now());
-        assert_eq!(identify(&[]), Presented::Nothing);
-        assert_eq!(identify(&chain(&peers, Purpose::Member, now)), Presented::Member);
-        let names = Names {
+        assert_eq!(identify(&[]), ClientCertIdentity::Nothing);
+        assert_eq!(
+            identify(&chain(&peers, CertificatePurpose::Member, now)),
+            ClientCertIdentity::Member
+        );
+        let names = CertificateNames {
             common_name: Some("ops".to_owned()),
             dns: vec!["ops.example".to_owned()],
             uris: vec!["spiffe://shop/ops".to_owned()],
         };
-        let client = identify(&chain(&clients, Purpose::Client, now));
-        assert_eq!(client, Presented::Client(Arc::new(names)));
+        let client = identify(&chain(&clients, CertificatePurpose::Client, now));
+        assert_eq!(client, ClientCertIdentity::Client(Arc::new(names)));
         for (chain, why) in [
             (
-                chain(&other, Purpose::Client, now),
+                chain(&other, CertificatePurpose::Client, now),
                 "no CA that this server trusts",
             ),
-            (chain(&clients, Purpose::Server, now), "not for clients"),
             (
-                chain(&clients, Purpose::Client, now - VALIDITY - day),
+                chain(&clients, CertificatePurpose::Server, now),
+                "not for clients",
+            ),
+            (
+                chain(&clients, CertificatePurpose::Client, now - VALIDITY - day),
                 "has expired",
             ),
             (
-                chain(&peers, Purpose::Member, now - VALIDITY - day),
+                chain(&peers, CertificatePurpose::Member, now - VALIDITY - day),
                 "has expired",
             ),
-            (chain(&clients, Purpose::Client, now + day * 2), "not valid yet"),
+            (
+                chain(&clients, CertificatePurpose::Client, now + day * 2),
+                "not valid yet",
+            ),
         ] {
             match identify(&chain) {
-                Presented::Rejected(text) => {
+                ClientCertIdentity::Rejected(text) => {
                     assert!(text.contains(why) && text.contains("(\"ops\")"), "{text}");
                 }
                 other => panic!("{why}: {other:?}"),
@@ -239,26 +258,26 @@ mod tests {
     fn chain_expires_with_its_first_certificate_that_was_valid() {
         let now = SystemTime::now();
         let day = Duration::from_hours(24);
-        let clients = Signer::create("clients", now).unwrap();
-        let trust = Trust::new(None, Some(&[certificate(&clients.pair().certificate)])).unwrap();
+        let clients = CertificateAuthority::create("clients", now).unwrap();
+        let trust = TrustStore::new(None, Some(&[certificate(&clients.pair().certificate)])).unwrap();
         let [late, soon, expired] =
-            [now, now - day, now - VALIDITY - day].map(|at| chain(&clients, Purpose::Client, at));
+            [now, now - day, now - VALIDITY - day].map(|at| chain(&clients, CertificatePurpose::Client, at));
         let all = [late, soon.clone(), expired].concat();
         let expiry = crate::chain_expiry(&all, UnixTime::now()).unwrap();
         let identify_at = |time| trust.identify(&soon, UnixTime::since_unix_epoch(time));
         let just_before = expiry.saturating_sub(Duration::from_millis(1));
-        assert!(matches!(identify_at(just_before), Presented::Client(_)));
-        assert!(matches!(identify_at(expiry), Presented::Rejected(_)));
+        assert!(matches!(identify_at(just_before), ClientCertIdentity::Client(_)));
+        assert!(matches!(identify_at(expiry), ClientCertIdentity::Rejected(_)));
     }
 
     #[test]
     fn clients_and_members_have_different_authorities() {
         let now = SystemTime::now();
-        let peers = Signer::create("peers", now).unwrap();
+        let peers = CertificateAuthority::create("peers", now).unwrap();
         let roots = [certificate(&peers.pair().certificate)];
-        let derived = chain(&peers, Purpose::Client, now);
+        let derived = chain(&peers, CertificatePurpose::Client, now);
         for clients in [&roots[..], &derived] {
-            let error = Trust::new(Some(&roots), Some(clients)).unwrap_err();
+            let error = TrustStore::new(Some(&roots), Some(clients)).unwrap_err();
             assert!(error.to_string().contains("--client-ca"), "{error}");
         }
     }

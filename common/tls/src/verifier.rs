@@ -8,24 +8,24 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::anchors::Anchors;
-use crate::certificate::Usage;
+use crate::anchors::TrustAnchors;
+use crate::certificate::CertificateUsage;
 use crate::error::TlsError;
 use crate::files::provider;
-use crate::version::Version;
+use crate::version::TlsVersion;
 
 #[derive(Debug)]
-pub(crate) struct Verifier {
-    pub(crate) anchors: Anchors,
+pub(crate) struct TlsServerVerifier {
+    pub(crate) anchors: TrustAnchors,
     /// The CAs that the `ClientHello` lists: see the server's choice of a certificate.
     pub(crate) hints: Vec<DistinguishedName>,
 }
 
-impl Verifier {
+impl TlsServerVerifier {
     /// The settings of a client that shows this certificate.
     pub(crate) fn into_config(
         self,
-        oldest: Version,
+        oldest: TlsVersion,
         own: Option<Arc<CertifiedKey>>,
     ) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider())
@@ -40,7 +40,7 @@ impl Verifier {
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for TlsServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -50,7 +50,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.anchors
-            .verify(certificate, intermediates, Usage::Server, now)?;
+            .verify(certificate, intermediates, CertificateUsage::Server, now)?;
         self.anchors.verify_name(certificate, name)?;
         Ok(ServerCertVerified::assertion())
     }

@@ -6,7 +6,7 @@ use rustls::version::{TLS12, TLS13};
 
 /// A version of TLS.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Version {
+pub enum TlsVersion {
     /// TLS 1.2
     #[value(name = "1.2", alias = "TLS1.2")]
     Tls12,
@@ -16,7 +16,7 @@ pub enum Version {
     Tls13,
 }
 
-impl Version {
+impl TlsVersion {
     pub(crate) fn and_later(self) -> &'static [&'static SupportedProtocolVersion] {
         static BOTH: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
         match self {

@@ -6,11 +6,11 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::anchors::Anchors;
+use crate::anchors::TrustAnchors;
 use crate::error::TlsError;
 use crate::files::certificates_in;
-use crate::verifier::Verifier;
-use crate::version::Version;
+use crate::verifier::TlsServerVerifier;
+use crate::version::TlsVersion;
 
 /// The CAs that this system trusts. A minimal container has none.
 pub fn system_ca_certificates() -> Vec<CertificateDer<'static>> {
@@ -33,11 +33,11 @@ pub fn config(
     if is_given && authorities.is_empty() {
         return Err(TlsError::NoValidCa);
     }
-    let verifier = Verifier {
-        anchors: Anchors::new("server's CA", &authorities)?,
+    let verifier = TlsServerVerifier {
+        anchors: TrustAnchors::new("server's CA", &authorities)?,
         hints: Vec::new(),
     };
-    verifier.into_config(Version::Tls12, own.map(Arc::new))
+    verifier.into_config(TlsVersion::Tls12, own.map(Arc::new))
 }
 
 /// Large bundles contain old certificates that cannot be parsed.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use raftlog_tls::{
-    Audience, Client, Files, Mode, Modes, Presented, Security, ca_certificates, key_pair, web,
+    ClientCertIdentity, PortAudience, TlsClient, TlsFiles, TlsMode, TlsModes, TlsReloader, ca_certificates,
+    key_pair, web,
 };
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -20,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 const HOST: &str = "127.0.0.1";
 
 /// A certificate with its key.
-struct Made {
+struct TestCertificate {
     /// With its intermediate CAs.
     chain: String,
     certificate: String,
@@ -28,9 +29,13 @@ struct Made {
     issuer: Issuer<'static, KeyPair>,
 }
 
-type Change = fn(&mut CertificateParams);
+type CertParamsEdit = fn(&mut CertificateParams);
 
-fn make(name: &str, by: Option<&Made>, change: impl FnOnce(&mut CertificateParams)) -> Made {
+fn make(
+    name: &str,
+    by: Option<&TestCertificate>,
+    change: impl FnOnce(&mut CertificateParams),
+) -> TestCertificate {
     let mut params = CertificateParams::new([HOST.to_owned()]).expect("an address");
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_after = in_days(365);
@@ -41,7 +46,7 @@ fn make(name: &str, by: Option<&Made>, change: impl FnOnce(&mut CertificateParam
         |by| params.signed_by(&key, &by.issuer),
     );
     let certificate = signed.expect("a certificate").pem();
-    Made {
+    TestCertificate {
         chain: certificate.clone() + by.filter(|by| !by.is_root).map_or("", |by| &by.chain),
         certificate,
         is_root: by.is_none(),
@@ -53,11 +58,11 @@ fn as_authority(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
-fn authority(name: &str, by: Option<&Made>) -> Made {
+fn authority(name: &str, by: Option<&TestCertificate>) -> TestCertificate {
     make(name, by, as_authority)
 }
 
-fn leaf(name: &str, by: &Made) -> Made {
+fn leaf(name: &str, by: &TestCertificate) -> TestCertificate {
     make(name, Some(by), |_| {})
 }
 
@@ -70,9 +75,9 @@ fn elsewhere(params: &mut CertificateParams) {
     params.subject_alt_names = other.expect("a name").subject_alt_names;
 }
 
-struct Directory(TempDir);
+struct TestCertDirectory(TempDir);
 
-impl Directory {
+impl TestCertDirectory {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a directory"))
     }
@@ -83,54 +88,59 @@ impl Directory {
         path
     }
 
-    fn pair(&self, name: &str, made: &Made) -> (PathBuf, PathBuf) {
+    fn pair(&self, name: &str, made: &TestCertificate) -> (PathBuf, PathBuf) {
         let key = self.write(&format!("{name}.key"), made.issuer.key().serialize_pem());
         (self.write(&format!("{name}.crt"), &made.chain), key)
     }
 
     /// The files of a node.
-    fn member(&self, own: &Made, peers: &Made, clients: Option<&Made>) -> Files {
+    fn member(
+        &self,
+        own: &TestCertificate,
+        peers: &TestCertificate,
+        clients: Option<&TestCertificate>,
+    ) -> TlsFiles {
         let (certificate, key) = self.pair("member", own);
-        Files {
+        TlsFiles {
             peer_cert: Some(certificate),
             peer_key: Some(key),
             peer_ca: Some(self.write("peers.crt", &peers.certificate)),
             client_ca: clients.map(|clients| self.write("clients.crt", &clients.certificate)),
             for_dialing: true,
             peer_host: Some(HOST.to_owned()),
-            ..Files::default()
+            ..TlsFiles::default()
         }
     }
 
     /// The files of a server that only has clients.
-    fn server(&self, own: &Made) -> Files {
+    fn server(&self, own: &TestCertificate) -> TlsFiles {
         let (certificate, key) = self.pair("serving", own);
-        Files {
+        TlsFiles {
             serving_cert: vec![certificate],
             serving_key: vec![key],
             client_hosts: vec![HOST.to_owned()],
-            ..Files::default()
+            ..TlsFiles::default()
         }
     }
 }
 
-fn start(files: Files) -> Security {
-    let peers = files.peer_ca.as_ref().map_or(Mode::Off, |_| Mode::Require);
-    let clients = Mode::Require;
-    let security = Security::new(files, Modes { peers, clients });
+fn start(files: TlsFiles) -> TlsReloader {
+    let peers = files.peer_ca.as_ref().map_or(TlsMode::Off, |_| TlsMode::Require);
+    let clients = TlsMode::Require;
+    let security = TlsReloader::new(files, TlsModes { peers, clients });
     security.load(None, None).expect("usable files");
     security
 }
 
-fn identify(security: &Security, made: &Made) -> Presented {
+fn identify(security: &TlsReloader, made: &TestCertificate) -> ClientCertIdentity {
     let chain = web::ca_certificates_in(made.chain.as_bytes()).expect("a chain");
     security.current().identify(&chain, UnixTime::now())
 }
 
 /// A connection to a server with this certificate.
-async fn connection(own: &Made) -> TcpStream {
-    let security = start(Directory::new().server(own));
-    let config = security.current().server(Audience::Clients).cloned();
+async fn connection(own: &TestCertificate) -> TcpStream {
+    let security = start(TestCertDirectory::new().server(own));
+    let config = security.current().server(PortAudience::Clients).cloned();
     let acceptor = TlsAcceptor::from(config.expect("TLS is on"));
     let listener = TcpListener::bind((HOST, 0)).await.expect("a port");
     let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
@@ -147,16 +157,19 @@ async fn chain_through_the_client_ca_is_never_a_member() {
     let clients = authority("clients", Some(&policy));
     let below = authority("team", Some(&clients));
     let member = leaf("node", &members);
-    let directory = Directory::new();
+    let directory = TestCertDirectory::new();
     let security = start(directory.member(&member, &root, Some(&clients)));
     assert_eq!(
         (identify(&security, &member), security.problem()),
-        (Presented::Member, None)
+        (ClientCertIdentity::Member, None)
     );
     let dialer = security.current().client().unwrap().clone();
     dialer.connect(HOST, connection(&member).await).await.unwrap();
     for reader in [leaf("reader", &clients), leaf("reader", &below)] {
-        assert!(matches!(identify(&security, &reader), Presented::Client(_)));
+        assert!(matches!(
+            identify(&security, &reader),
+            ClientCertIdentity::Client(_)
+        ));
         let as_server = dialer.connect(HOST, connection(&reader).await).await;
         assert!(as_server.unwrap_err().to_string().contains("not trusted"));
     }
@@ -167,16 +180,16 @@ async fn chain_through_the_client_ca_is_never_a_member() {
         security.load(None, None).unwrap();
         assert!(matches!(
             identify(&security, &leaf("reader", &clients)),
-            Presented::Rejected(_)
+            ClientCertIdentity::Rejected(_)
         ));
     }
 
     // The peer CA may be below the client CA: the nearest CA decides.
     let security = start(directory.member(&member, &members, Some(&root)));
-    assert_eq!(identify(&security, &member), Presented::Member);
+    assert_eq!(identify(&security, &member), ClientCertIdentity::Member);
     assert!(matches!(
         identify(&security, &leaf("reader", &clients)),
-        Presented::Client(_)
+        ClientCertIdentity::Client(_)
     ));
 }
 
@@ -188,10 +201,10 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
         as_authority(params);
         params.not_after = in_days(-1);
     });
-    let directory = Directory::new();
+    let directory = TestCertDirectory::new();
     let good = leaf("node", &peers);
-    // The last column: whether a certificate that only serves clients is refused as well.
-    let cases: [(&Made, Change, &str, bool); 7] = [
+    // The last column: whether a certificate that only serves clients is rejected as well.
+    let cases: [(&TestCertificate, CertParamsEdit, &str, bool); 7] = [
         (
             &peers,
             |params| params.not_after = in_days(-1),
@@ -263,13 +276,13 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
 #[test]
 fn replicator_keeps_a_name_as_it_does_not_know_which_its_node_uses() {
     let peers = authority("peers", None);
-    let directory = Directory::new();
-    let security = start(Files {
+    let directory = TestCertDirectory::new();
+    let security = start(TlsFiles {
         for_dialing: false,
         peer_host: None,
         ..directory.member(&leaf("replicator", &peers), &peers, None)
     });
-    let for_servers: Change = |params| params.extended_key_usages = vec![ServerAuth];
+    let for_servers: CertParamsEdit = |params| params.extended_key_usages = vec![ServerAuth];
     directory.pair("member", &make("replicator", Some(&peers), for_servers));
     security.load(None, None).unwrap();
     directory.pair("member", &make("replicator", Some(&peers), elsewhere));
@@ -285,7 +298,7 @@ fn replicator_keeps_a_name_as_it_does_not_know_which_its_node_uses() {
 #[test]
 fn certificate_that_expires_in_use_is_reported() {
     let peers = authority("peers", None);
-    let directory = Directory::new();
+    let directory = TestCertDirectory::new();
     let brief = make("node", Some(&peers), |params| {
         params.not_after = in_days(0) + Duration::SECOND;
     });
@@ -293,21 +306,21 @@ fn certificate_that_expires_in_use_is_reported() {
     let until = in_days(0) + Duration::seconds(20);
     while security.problem().is_none() && in_days(0) < until {
         std::thread::sleep(std::time::Duration::from_millis(50));
-        security.review();
+        security.recheck_validity();
     }
     assert!(security.problem().unwrap().contains("has expired"));
     let reported = security.current();
-    security.review();
+    security.recheck_validity();
     assert!(Arc::ptr_eq(&reported, &security.current()), "nothing has changed");
 }
 
 #[test]
 fn client_keeps_its_certificate_if_the_renewed_one_is_worse() {
     let clients = authority("clients", None);
-    let directory = Directory::new();
-    let client = |change: Change| {
+    let directory = TestCertDirectory::new();
+    let client = |change: CertParamsEdit| {
         let (certificate, key) = directory.pair("client", &make("shop", Some(&clients), change));
-        Client::new(&[], Some(Arc::new(key_pair(&certificate, &key).unwrap()))).unwrap()
+        TlsClient::new(&[], Some(Arc::new(key_pair(&certificate, &key).unwrap()))).unwrap()
     };
     let good = client(|_| {});
     let expired = client(|params| params.not_after = in_days(-1));
@@ -329,7 +342,7 @@ fn expiry_metric_covers_intermediates_and_authorities() {
         let root = ca("root", None);
         let clients = ca("clients", None);
         let member = leaf("node", &ca("members", Some(&root)));
-        let security = start(Directory::new().member(&member, &root, Some(&clients)));
+        let security = start(TestCertDirectory::new().member(&member, &root, Some(&clients)));
         let mut registry = Registry::default();
         let mut text = String::new();
         security.register(&mut registry);
@@ -347,7 +360,7 @@ fn expiry_metric_covers_intermediates_and_authorities() {
 #[test]
 fn bundles_and_pairs_are_read_however_they_were_saved() {
     let root = authority("root", None);
-    let directory = Directory::new();
+    let directory = TestCertDirectory::new();
     let member = leaf("node", &authority("members", Some(&root)));
     let (certificate, key) = directory.pair("plain", &member);
     let expected = ca_certificates(&certificate).unwrap();
@@ -379,7 +392,7 @@ fn bundles_and_pairs_are_read_however_they_were_saved() {
 
 #[tokio::test]
 async fn self_signed_server_is_trusted_by_its_own_certificate() {
-    let cases: [(Change, &str, Option<&str>); 6] = [
+    let cases: [(CertParamsEdit, &str, Option<&str>); 6] = [
         (|_| {}, HOST, None),
         (|_| {}, "localhost", Some("is not for localhost")),
         (|params| params.subject_alt_names.clear(), "localhost", None),
@@ -401,7 +414,7 @@ async fn self_signed_server_is_trusted_by_its_own_certificate() {
             change(params);
         });
         let trusted = web::ca_certificates_in(own.certificate.as_bytes()).unwrap();
-        let client = Client::new(&trusted, None).unwrap();
+        let client = TlsClient::new(&trusted, None).unwrap();
         match (client.connect(host, connection(&own).await).await, words) {
             (Ok(_), None) => {}
             (Err(error), Some(words)) if error.to_string().contains(words) => {}
@@ -421,14 +434,14 @@ async fn self_signed_server_is_trusted_by_its_own_certificate() {
 
 #[tokio::test]
 async fn large_bundle_is_not_listed_in_the_client_hello() {
-    let all: Vec<Made> = (0..150)
+    let all: Vec<TestCertificate> = (0..150)
         .map(|number| authority(&format!("Public CA {number}"), None))
         .collect();
     let bundle: String = all.iter().map(|made| made.certificate.as_str()).collect();
     let trusted = web::ca_certificates_in(bundle.as_bytes()).unwrap();
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let client = Client::new(&trusted, None).unwrap();
+    let client = TlsClient::new(&trusted, None).unwrap();
     tokio::spawn(async move { client.connect(HOST, stream).await });
     let mut header = [0; 5];
     listener
@@ -443,18 +456,18 @@ async fn large_bundle_is_not_listed_in_the_client_hello() {
     assert!(length < 512, "{length} bytes");
 
     // A member still asks for the certificate of members, on a port that has another for clients.
-    let directory = Directory::new();
+    let directory = TestCertDirectory::new();
     let files = directory.member(&leaf("node", &all[7]), &all[7], None);
     directory.write("peers.crt", bundle);
     let serving = directory.server(&leaf("serving", &authority("other", None)));
-    let settings = start(Files {
+    let settings = start(TlsFiles {
         serving_cert: serving.serving_cert,
         serving_key: serving.serving_key,
         ..files
     })
     .current();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let acceptor = TlsAcceptor::from(Arc::clone(settings.server(Audience::Both).unwrap()));
+    let acceptor = TlsAcceptor::from(Arc::clone(settings.server(PortAudience::Both).unwrap()));
     tokio::spawn(acceptor.accept(listener.accept().await.unwrap().0));
     settings.client().unwrap().connect(HOST, stream).await.unwrap();
 }

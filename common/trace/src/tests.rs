@@ -15,7 +15,7 @@ use opentelemetry::Context;
 use opentelemetry::trace::{Span as _, Tracer as _};
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
-use raftlog_tls::ca::{Ca, Purpose};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig};
@@ -235,9 +235,9 @@ async fn spans_can_be_exported_as_json() {
 async fn collector_and_client_verify_each_other() {
     let directory = tempfile::tempdir().unwrap();
     let now = SystemTime::now();
-    let [ca, other] = ["ca", "other"].map(|name| Ca::create(name, now).unwrap());
+    let [ca, other] = ["ca", "other"].map(|name| CertificateAuthority::create(name, now).unwrap());
     let pair = ca
-        .issue("test", &["127.0.0.1".into()], Purpose::Member, now)
+        .issue("test", &["127.0.0.1".into()], CertificatePurpose::Member, now)
         .unwrap();
     let texts = [
         &ca.pair().certificate,

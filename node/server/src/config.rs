@@ -14,8 +14,8 @@ use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_tls::secrets::shown_value;
-use raftlog_tls::{Files, Modes};
+use raftlog_tls::secrets::redacted_value;
+use raftlog_tls::{TlsFiles, TlsModes};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::flags::{Flags, REPLICATOR, REPLICATOR_PORT};
@@ -64,8 +64,8 @@ pub(crate) struct Config {
     pub(crate) http_api: Option<raftlog_http_api::Settings>,
     pub(crate) log_format: LogFormat,
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
-    pub(crate) tls_files: Files,
-    pub(crate) tls_modes: Modes,
+    pub(crate) tls_files: TlsFiles,
+    pub(crate) tls_modes: TlsModes,
     /// The file with access rules.
     pub(crate) access: Option<PathBuf>,
 }
@@ -116,7 +116,7 @@ impl Config {
             peer_listen,
             hostname,
         );
-        let tls_files = Files {
+        let tls_files = TlsFiles {
             peer_cert: flags.tls_cert,
             peer_key: flags.tls_key,
             peer_ca: flags.tls_ca,
@@ -171,7 +171,7 @@ impl Config {
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
             tls_files,
-            tls_modes: Modes {
+            tls_modes: TlsModes {
                 peers: flags.tls_peers,
                 clients: flags.tls_clients,
             },
@@ -214,7 +214,7 @@ fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> a
     let parse = |entry: &str| {
         entry
             .parse()
-            .map_err(|why| anyhow!("{flag} '{}' {why}", shown_value(entry)))
+            .map_err(|why| anyhow!("{flag} '{}' {why}", redacted_value(entry)))
     };
     let entries = entries(flag, given, "leave them out")?;
     entries.into_iter().map(parse).collect()
@@ -226,7 +226,7 @@ fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>>
         let (node, address) = entry.split_once('=').ok_or_else(|| {
             anyhow!(
                 "--peer '{}' is not N=HOST:PORT, for example 1=node1:5001",
-                shown_value(entry)
+                redacted_value(entry)
             )
         })?;
         let node = node
@@ -236,8 +236,8 @@ fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>>
             .ok_or_else(|| {
                 anyhow!(
                     "--peer '{}': '{}' is not a node number: 1, 2, 3, ...",
-                    shown_value(entry),
-                    shown_value(node)
+                    redacted_value(entry),
+                    redacted_value(node)
                 )
             })?;
         check_address("--peer", address)?;
@@ -258,7 +258,7 @@ fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>>
 }
 
 fn check_address(flag: &str, address: &str) -> anyhow::Result<()> {
-    let shown = shown_value(address);
+    let shown = redacted_value(address);
     let (host, port) = split_address(address)
         .ok_or_else(|| anyhow!("{flag} '{shown}' is not HOST:PORT, for example node1:5001"))?;
     // In a URL, these bytes would end the authority or change its meaning.
@@ -336,7 +336,7 @@ fn check_replicator(url: &str) -> anyhow::Result<()> {
     let bad = || {
         anyhow!(
             "--replicator '{}' is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH",
-            shown_value(url)
+            redacted_value(url)
         )
     };
     if let Some(path) = url.strip_prefix("unix://") {

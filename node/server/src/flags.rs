@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use raftlog_core::SnapshotPolicy;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_tls::{Mode, Version};
+use raftlog_tls::{TlsMode, TlsVersion};
 use raftlog_trace::OtlpEndpoint;
 
 /// The default of `--replicator`.
@@ -197,11 +197,11 @@ pub(crate) struct Flags {
 
     /// TLS between nodes
     #[arg(long, env = "RAFT_TLS_PEERS", value_name = "MODE", default_value_t)]
-    pub(crate) tls_peers: Mode,
+    pub(crate) tls_peers: TlsMode,
 
     /// TLS for clients
     #[arg(long, env = "RAFT_TLS_CLIENTS", value_name = "MODE", default_value_t)]
-    pub(crate) tls_clients: Mode,
+    pub(crate) tls_clients: TlsMode,
 
     /// Oldest version of TLS that clients may use; 1.2 is for proxies such as Envoy. Members always use 1.3
     #[arg(
@@ -210,7 +210,7 @@ pub(crate) struct Flags {
         value_name = "VERSION",
         default_value = "1.3"
     )]
-    pub(crate) tls_min_version: Version,
+    pub(crate) tls_min_version: TlsVersion,
 
     /// Access rules (YAML); without them every client may do everything
     #[arg(long, env = "RAFT_ACCESS", value_name = "FILE")]

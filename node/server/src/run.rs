@@ -26,7 +26,7 @@ use raftlog_telemetry::http;
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::process;
 use raftlog_telemetry::rate_limited_log::SuppressedLineMetrics;
-use raftlog_tls::{Audience, Security};
+use raftlog_tls::{PortAudience, TlsReloader};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use tokio::net::TcpListener;
@@ -153,8 +153,8 @@ pub(crate) async fn run_embedded(
 }
 
 /// Reads certificates and access rules.
-fn open_guard(config: &Config) -> anyhow::Result<(Security, AccessGuard)> {
-    let security = Security::new(config.tls_files.clone(), config.tls_modes);
+fn open_guard(config: &Config) -> anyhow::Result<(TlsReloader, AccessGuard)> {
+    let security = TlsReloader::new(config.tls_files.clone(), config.tls_modes);
     let access = AccessFiles {
         rules: config.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),
@@ -164,13 +164,13 @@ fn open_guard(config: &Config) -> anyhow::Result<(Security, AccessGuard)> {
     Ok((security, guard))
 }
 
-fn bind(config: &Config, security: &Security, clients: TcpListener) -> anyhow::Result<Listeners> {
+fn bind(config: &Config, security: &TlsReloader, clients: TcpListener) -> anyhow::Result<Listeners> {
     let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     let clients = connections.bound_with_reserve("clients", clients);
     let audience = if config.peer_listen.is_some() {
-        Audience::Clients
+        PortAudience::Clients
     } else {
-        Audience::Both
+        PortAudience::Both
     };
     let clients = clients.secured(security.clone(), audience);
     let peers = match config.peer_listen {
@@ -178,7 +178,7 @@ fn bind(config: &Config, security: &Security, clients: TcpListener) -> anyhow::R
         Some(address) => {
             let listener = http::bind("--peer-listen", address)?;
             let peers = connections.bound_with_reserve("peers", listener);
-            Some(peers.secured(security.clone(), Audience::Administration))
+            Some(peers.secured(security.clone(), PortAudience::Administration))
         }
     };
     let http = connections.bound("http", http::bind("--http-listen", config.http_listen)?);
@@ -191,7 +191,7 @@ fn bind(config: &Config, security: &Security, clients: TcpListener) -> anyhow::R
 }
 
 /// Opens the node, unless its data are a copy.
-async fn open_original(config: &Arc<Config>, security: &Security) -> anyhow::Result<(Node, FileDisk)> {
+async fn open_original(config: &Arc<Config>, security: &TlsReloader) -> anyhow::Result<(Node, FileDisk)> {
     let (node, mut disk) = open(Arc::clone(config)).await?;
     let dialer = Dialer::new(security.clone());
     copy::refuse(config, &node.status(clock::now()), &mut disk, &dialer).await?;
@@ -316,7 +316,7 @@ struct Engine {
 fn start(
     config: &Arc<Config>,
     guard: AccessGuard,
-    security: Security,
+    security: TlsReloader,
     node: Node,
     disk: FileDisk,
     listeners: Listeners,

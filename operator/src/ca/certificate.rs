@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use anyhow::anyhow;
-use raftlog_tls::ca::{Ca, Pair, Purpose, VALIDITY};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, PemCertAndKey, VALIDITY};
 use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -27,7 +27,7 @@ pub const YEAR: Seconds = 365 * DAY;
 /// A certificate with its private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certified {
-    pair: Pair,
+    pair: PemCertAndKey,
     expires: Seconds,
 }
 
@@ -39,7 +39,7 @@ impl fmt::Debug for Certified {
 
 impl Certified {
     /// Parses a certificate and its key. The error says what is corrupt.
-    pub fn new(pair: Pair) -> anyhow::Result<Self> {
+    pub fn new(pair: PemCertAndKey) -> anyhow::Result<Self> {
         let certificate = der(&pair.certificate)?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(anyhow::Error::msg)?;
         let expires = parsed.validity().not_after.timestamp();
@@ -60,19 +60,19 @@ impl Certified {
     /// A new CA with that name.
     pub fn new_ca(name: &str, now: Seconds) -> anyhow::Result<Self> {
         // Nodes tell CAs apart by their names, so each has its own.
-        let ca = Ca::create(&format!("{name} {now}"), time(now))?;
+        let ca = CertificateAuthority::create(&format!("{name} {now}"), time(now))?;
         Self::new(ca.pair().clone())
     }
 
     /// A new certificate that this CA signs.
     pub fn issue(
         &self,
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         name: &str,
         names: &[String],
         now: Seconds,
     ) -> anyhow::Result<Self> {
-        let ca = Ca::open(self.pair.clone())?;
+        let ca = CertificateAuthority::open(self.pair.clone())?;
         Self::new(ca.issue(name, names, purpose, time(now))?)
     }
 
@@ -180,7 +180,7 @@ pub(crate) mod tests {
     fn certificates_are_checked_by_ca_time_and_names() {
         let ca = ca(NOW - YEAR);
         let names = ["*.demo-peers.shop.svc", "10.0.0.7", "fd00::1"].map(str::to_owned);
-        let issued = ca.issue(Purpose::Server, "demo", &names, NOW).unwrap();
+        let issued = ca.issue(CertificatePurpose::Server, "demo", &names, NOW).unwrap();
         assert_eq!(issued.issued(), NOW);
         assert!(issued.expires() >= NOW + 10 * YEAR);
         for (at, expected) in [
@@ -210,7 +210,9 @@ pub(crate) mod tests {
         ];
         for name in names.map(str::to_owned) {
             let names = [name];
-            let issued = ca(NOW).issue(Purpose::Server, "demo", &names, NOW).unwrap();
+            let issued = ca(NOW)
+                .issue(CertificatePurpose::Server, "demo", &names, NOW)
+                .unwrap();
             assert!(issued.has_names(&names), "{names:?}");
         }
     }
@@ -220,7 +222,7 @@ pub(crate) mod tests {
         let one = ca(NOW);
         let other = ca(NOW);
         let parse = |certificate: &str, key: &str| {
-            Certified::new(Pair {
+            Certified::new(PemCertAndKey {
                 certificate: certificate.into(),
                 key: key.into(),
             })

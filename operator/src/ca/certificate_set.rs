@@ -3,7 +3,7 @@
 //! A rotation has three parts: nodes first trust the next CA, then it signs the certificate, and once that is in use, the previous
 //! CA is no longer trusted. A CA whose key was lost is replaced in the same way: its certificate stays in use meanwhile.
 
-use raftlog_tls::ca::Purpose;
+use raftlog_tls::ca::CertificatePurpose;
 
 use super::certificate::{Certified, Seconds, YEAR};
 
@@ -28,7 +28,7 @@ pub struct Facts<'a> {
     /// The name of CA and certificate.
     pub name: &'a str,
     /// The use of the certificate.
-    pub purpose: Purpose,
+    pub purpose: CertificatePurpose,
     /// The names in the certificate.
     pub names: &'a [String],
     /// The time.
@@ -194,7 +194,7 @@ mod tests {
         fn advance(&mut self) -> (bool, bool, bool) {
             let facts = Facts {
                 name: "demo",
-                purpose: Purpose::Member,
+                purpose: CertificatePurpose::Member,
                 names: &self.names,
                 now: self.now,
                 renew_before: self.renew_before,

@@ -2,15 +2,15 @@
 
 use std::cmp::Ordering;
 
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 
 use super::trust::Member;
 use crate::crd::tls::PeerTls;
 
 /// All modes, in the order in which a cluster passes through them.
-const MODES: [Mode; 4] = [Mode::Off, Mode::Allow, Mode::Prefer, Mode::Require];
+const MODES: [TlsMode; 4] = [TlsMode::Off, TlsMode::Allow, TlsMode::Prefer, TlsMode::Require];
 
-impl From<PeerTls> for Mode {
+impl From<PeerTls> for TlsMode {
     fn from(wanted: PeerTls) -> Self {
         match wanted {
             PeerTls::Off => Self::Off,
@@ -22,12 +22,12 @@ impl From<PeerTls> for Mode {
 }
 
 /// The mode that a status reports.
-pub fn parse(text: &str) -> Option<Mode> {
+pub fn parse(text: &str) -> Option<TlsMode> {
     MODES.into_iter().find(|mode| mode.as_str() == text)
 }
 
 /// The neighbour of a mode in the direction of `target`.
-fn step(from: Mode, target: Mode) -> Mode {
+fn step(from: TlsMode, target: TlsMode) -> TlsMode {
     let position = MODES.iter().position(|mode| *mode == from).unwrap_or_default();
     let next = match from.cmp(&target) {
         Ordering::Less => position + 1,
@@ -39,22 +39,23 @@ fn step(from: Mode, target: Mode) -> Mode {
 
 /// The next mode of a cluster on its way from `current` to `target`. `is_final` is whether all pods keep their template: a pod that
 /// returned to a template without certificates could not connect by TLS.
-pub fn next(current: Mode, target: Mode, members: &[Member], is_final: bool) -> Mode {
-    if current == Mode::Require && most_lack_tls(members) {
-        return Mode::Allow;
+pub fn next(current: TlsMode, target: TlsMode, members: &[Member], is_final: bool) -> TlsMode {
+    if current == TlsMode::Require && most_lack_tls(members) {
+        return TlsMode::Allow;
     }
     let running = || members.iter().filter(|member| member.runs);
-    let lacks_tls = |member: &Member| member.responds && mode_of(member).is_none_or(|mode| mode == Mode::Off);
-    if current == Mode::Prefer && running().any(lacks_tls) {
+    let lacks_tls =
+        |member: &Member| member.responds && mode_of(member).is_none_or(|mode| mode == TlsMode::Off);
+    if current == TlsMode::Prefer && running().any(lacks_tls) {
         // A node returned to a version without TLS.
-        return Mode::Allow;
+        return TlsMode::Allow;
     }
     let is_confirmed =
         running().count() > members.len() / 2 && running().all(|member| mode_of(member) == Some(current));
     let target = if is_final {
         target
     } else {
-        target.min(Mode::Allow.max(current))
+        target.min(TlsMode::Allow.max(current))
     };
     if is_confirmed {
         step(current, target)
@@ -71,13 +72,13 @@ fn most_lack_tls(members: &[Member]) -> bool {
     without > responding().count() / 2
 }
 
-fn mode_of(member: &Member) -> Option<Mode> {
+fn mode_of(member: &Member) -> Option<TlsMode> {
     member.tls.as_ref().map(|tls| tls.peers)
 }
 
 #[cfg(test)]
 mod tests {
-    use Mode::{Allow, Off, Prefer, Require};
+    use TlsMode::{Allow, Off, Prefer, Require};
 
     use super::super::trust::Reported;
     use super::*;
@@ -87,7 +88,7 @@ mod tests {
     enum Node {
         Stopped,
         Silent,
-        Reports(Mode),
+        Reports(TlsMode),
     }
 
     fn members(nodes: &[Node]) -> Vec<Member> {

@@ -1,6 +1,6 @@
 //! The reports of nodes about their certificates, and when these suffice for the next step.
 
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 
 use super::certificate::{DAY, Seconds};
 
@@ -11,7 +11,7 @@ const PATIENCE: Seconds = DAY / 24;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reported {
     /// The mode in force between nodes.
-    pub peers: Mode,
+    pub peers: TlsMode,
     /// Fingerprints of the CAs that it trusts as signers of peer certificates.
     pub trusts: Vec<String>,
     /// The end of its peer certificate's validity.

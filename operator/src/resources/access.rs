@@ -1,7 +1,7 @@
 //! The access files of nodes and replicators.
 
 use kube::ResourceExt as _;
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 use serde::Serialize;
 
 use super::names;
@@ -19,8 +19,8 @@ pub const ERASE_LEVEL: u32 = 5;
 #[derive(Debug, Serialize)]
 struct AccessFile {
     #[serde(skip_serializing_if = "Option::is_none")]
-    peers: Option<Mode>,
-    clients: Mode,
+    peers: Option<TlsMode>,
+    clients: TlsMode,
     #[serde(flatten)]
     restrictions: Option<Restrictions>,
 }
@@ -40,13 +40,13 @@ struct Tokens {
 
 /// The content of the access file at this feature level. `peers` is the present TLS mode between nodes. It is `None` for the file of
 /// replicators, because only nodes have a peer certificate.
-pub fn file(cluster: &RaftCluster, peers: Option<Mode>, level: u32) -> String {
+pub fn file(cluster: &RaftCluster, peers: Option<TlsMode>, level: u32) -> String {
     let file = AccessFile {
         peers,
         clients: match clients(cluster) {
-            ClientTls::Off => Mode::Off,
-            ClientTls::Allow => Mode::Allow,
-            ClientTls::Require => Mode::Require,
+            ClientTls::Off => TlsMode::Off,
+            ClientTls::Allow => TlsMode::Allow,
+            ClientTls::Require => TlsMode::Require,
         },
         restrictions: restrictions(cluster).map(|all| all.at(level)),
     };
@@ -254,7 +254,8 @@ mod tests {
                 closed("allow", json!([]), json!([rule])),
             ),
         ] {
-            let file: Value = serde_saphyr::from_str(&file(&cluster(spec), Some(Mode::Prefer), 3)).unwrap();
+            let file: Value =
+                serde_saphyr::from_str(&file(&cluster(spec), Some(TlsMode::Prefer), 3)).unwrap();
             assert_eq!(file, expected, "{spec}");
         }
     }

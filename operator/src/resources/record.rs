@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use kube::ResourceExt as _;
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -68,7 +68,7 @@ pub struct Record {
     pub restore: Option<Restore>,
     /// The TLS mode between nodes; none for a cluster without certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peer_tls: Option<Mode>,
+    pub peer_tls: Option<TlsMode>,
     /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_defaults: Option<PodDefaults>,
@@ -180,7 +180,7 @@ mod tests {
             is_restored: true,
             has_class_changed: true,
             restore: Some(Restore::Done(Restored::up_to(3))),
-            peer_tls: Some(Mode::Prefer),
+            peer_tls: Some(TlsMode::Prefer),
             pod_defaults: Some(PodDefaults::FIRST),
             feature_levels,
         };

@@ -2,7 +2,7 @@
 //! rotation restarts no pod. All volumes are optional: a cluster does not depend on the operator.
 
 use kube::ResourceExt as _;
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 use serde_json::{Value, json};
 
 use super::container::variable;
@@ -258,7 +258,7 @@ fn ca_map(cluster: &RaftCluster, name: String, cas: &[String]) -> Resource {
 }
 
 /// ConfigMap `demo-access`: the access files, with the present mode between nodes, for the cluster's feature level.
-pub fn access(cluster: &RaftCluster, peers: Mode, level: u32) -> Resource {
+pub fn access(cluster: &RaftCluster, peers: TlsMode, level: u32) -> Resource {
     let mut files = json!({ACCESS: access::file(cluster, Some(peers), level), REPLICATOR_ACCESS: access::file(cluster, None, level)});
     // Empty and not absent: server-side apply cannot remove a key that the ConfigMap was created with.
     files[CONSOLE_REFUSAL] = json!(access::console_refusal(cluster).unwrap_or_default());
@@ -295,7 +295,7 @@ pub fn cas_of(config_map: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_tls::ca::Purpose;
+    use raftlog_tls::ca::CertificatePurpose;
 
     use super::super::pod::{self, PinnedSettings};
     use super::super::pod_defaults::PodDefaults;
@@ -450,7 +450,7 @@ mod tests {
             assert!(names.contains(&name.to_owned()), "{name}");
         }
         let ca = Certified::new_ca("demo", 0).unwrap();
-        let issued = ca.issue(Purpose::Server, "demo", &names, 0).unwrap();
+        let issued = ca.issue(CertificatePurpose::Server, "demo", &names, 0).unwrap();
         assert!(issued.has_names(&names));
     }
 

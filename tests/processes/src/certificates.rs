@@ -1,7 +1,7 @@
 //! CAs and certificates in files, for processes that a test starts.
 
-use raftlog_tls::ca::{Ca, Purpose};
-use raftlog_tls::{Client, ca_certificates, key_pair};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
+use raftlog_tls::{TlsClient, ca_certificates, key_pair};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ pub struct Certificates {
     directory: PathBuf,
     /// The host names and addresses of the members.
     names: Vec<String>,
-    peers: Ca,
-    clients: Ca,
+    peers: CertificateAuthority,
+    clients: CertificateAuthority,
 }
 
 impl Certificates {
@@ -32,7 +32,8 @@ impl Certificates {
     pub fn for_members(directory: &Path, names: Vec<String>) -> Self {
         fs::create_dir_all(directory).expect("a new directory");
         let now = SystemTime::now();
-        let [peers, clients] = ["peers", "clients"].map(|name| Ca::create(name, now).expect("a CA"));
+        let [peers, clients] =
+            ["peers", "clients"].map(|name| CertificateAuthority::create(name, now).expect("a CA"));
         let certificates = Self {
             directory: directory.to_owned(),
             names,
@@ -58,7 +59,9 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn issue_for_members_at(&self, at: SystemTime) {
-        let pair = self.peers.issue("members", &self.names, Purpose::Member, at);
+        let pair = self
+            .peers
+            .issue("members", &self.names, CertificatePurpose::Member, at);
         let pair = pair.expect("a certificate");
         // Processes read both again, in between as well.
         self.write("peer.crt", &pair.certificate);
@@ -70,7 +73,7 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn replace_authority(&mut self) {
-        let new = Ca::create("peers", SystemTime::now()).expect("a CA");
+        let new = CertificateAuthority::create("peers", SystemTime::now()).expect("a CA");
         let both = [&new, &self.peers].map(|ca| ca.pair().certificate.clone());
         self.write("peer-ca.crt", &both.concat());
         self.peers = new;
@@ -112,18 +115,18 @@ impl Certificates {
     ///
     /// # Panics
     /// When it cannot be created.
-    pub fn client(&self, name: &str, at: SystemTime) -> Client {
-        self.client_of(&self.clients, Purpose::Client, name, &[], at)
+    pub fn client(&self, name: &str, at: SystemTime) -> TlsClient {
+        self.client_of(&self.clients, CertificatePurpose::Client, name, &[], at)
     }
 
     /// A client with a certificate of the client CA that also has a DNS name.
     ///
     /// # Panics
     /// When it cannot be created.
-    pub fn client_with_dns_name(&self, name: &str, dns_name: &str) -> Client {
+    pub fn client_with_dns_name(&self, name: &str, dns_name: &str) -> TlsClient {
         self.client_of(
             &self.clients,
-            Purpose::Client,
+            CertificatePurpose::Client,
             name,
             &[dns_name.to_owned()],
             SystemTime::now(),
@@ -134,42 +137,54 @@ impl Certificates {
     ///
     /// # Panics
     /// When it cannot be created.
-    pub fn member(&self) -> Client {
-        self.client_of(&self.peers, Purpose::Member, "member", &[], SystemTime::now())
+    pub fn member(&self) -> TlsClient {
+        self.client_of(
+            &self.peers,
+            CertificatePurpose::Member,
+            "member",
+            &[],
+            SystemTime::now(),
+        )
     }
 
     /// A client with a certificate of an untrusted CA.
     ///
     /// # Panics
     /// When it cannot be created.
-    pub fn stranger(&self) -> Client {
-        let ca = Ca::create("strangers", SystemTime::now()).expect("a CA");
-        self.client_of(&ca, Purpose::Client, "stranger", &[], SystemTime::now())
+    pub fn stranger(&self) -> TlsClient {
+        let ca = CertificateAuthority::create("strangers", SystemTime::now()).expect("a CA");
+        self.client_of(
+            &ca,
+            CertificatePurpose::Client,
+            "stranger",
+            &[],
+            SystemTime::now(),
+        )
     }
 
     /// A client without a certificate.
     ///
     /// # Panics
     /// When the CA cannot be read.
-    pub fn anonymous(&self) -> Client {
+    pub fn anonymous(&self) -> TlsClient {
         let trusted = ca_certificates(&self.path("peer-ca.crt")).expect("the peer CA");
-        Client::new(&trusted, None).expect("settings of a client")
+        TlsClient::new(&trusted, None).expect("settings of a client")
     }
 
     fn client_of(
         &self,
-        ca: &Ca,
-        purpose: Purpose,
+        ca: &CertificateAuthority,
+        purpose: CertificatePurpose,
         name: &str,
         dns_names: &[String],
         at: SystemTime,
-    ) -> Client {
+    ) -> TlsClient {
         let pair = ca.issue(name, dns_names, purpose, at).expect("a certificate");
         let [certificate, key] = ["crt", "key"].map(|kind| format!("client-{name}.{kind}"));
         self.write(&certificate, &pair.certificate);
         self.write(&key, &pair.key);
         let own = key_pair(&self.path(&certificate), &self.path(&key)).expect("the pair that was written");
         let trusted = ca_certificates(&self.path("peer-ca.crt")).expect("the peer CA");
-        Client::new(&trusted, Some(Arc::new(own))).expect("settings of a client")
+        TlsClient::new(&trusted, Some(Arc::new(own))).expect("settings of a client")
     }
 }

@@ -303,7 +303,7 @@ fn certificates(file: &Path, variable: &str) -> Result<Vec<CertificateDer<'stati
     let failed = |why: &dyn std::fmt::Display| {
         ArchiveError::permanent(format!(
             "cannot use the certificates in {} ({variable}): {why}",
-            secrets::shown_path(file)
+            secrets::redacted_path(file)
         ))
     };
     let text = fs::read(file).map_err(|error| failed(&error))?;

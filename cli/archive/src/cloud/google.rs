@@ -15,7 +15,7 @@ use object_store::{
         GcpCredential, GcpCredentialProvider, GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey,
     },
 };
-use raftlog_tls::secrets::shown_path;
+use raftlog_tls::secrets::redacted_path;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -96,7 +96,7 @@ impl GcpAccountKey {
             .map(|(_, file)| file.into())
             .or_else(login)
         {
-            let origin = shown_path(&file).into_owned();
+            let origin = redacted_path(&file).into_owned();
             let text = options::read_secret_file(&file).map_err(|error| {
                 ArchiveError::permanent(format!(
                     "cannot read the credentials in {origin}: {error}; check {}",

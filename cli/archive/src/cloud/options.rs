@@ -93,7 +93,7 @@ pub(super) fn read_secret_file(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // A comment in another encoding does no harm.
-    Ok(String::from_utf8_lossy(&raftlog_tls::saved::decode(&bytes)).into_owned())
+    Ok(String::from_utf8_lossy(&raftlog_tls::text_encoding::decode(&bytes)).into_owned())
 }
 
 /// Stands for an environment with these variables.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftlog_tls::ca::Purpose;
+use raftlog_tls::ca::CertificatePurpose;
 use serde::Serialize;
 
 use crate::{
@@ -58,11 +58,11 @@ pub(crate) struct CertPurposeFlags {
 }
 
 impl CertPurposeFlags {
-    fn get(self) -> Purpose {
+    fn get(self) -> CertificatePurpose {
         match self {
-            Self { member: true, .. } => Purpose::Member,
-            Self { server: true, .. } => Purpose::Server,
-            Self { .. } => Purpose::Client,
+            Self { member: true, .. } => CertificatePurpose::Member,
+            Self { server: true, .. } => CertificatePurpose::Server,
+            Self { .. } => CertificatePurpose::Client,
         }
     }
 }
@@ -128,8 +128,8 @@ pub(crate) fn run(format: OutputFormat, command: &CertCommand) -> Result<(), Cli
             let directory = files.directory();
             let purpose = purpose.get();
             let ca = ca.as_deref().unwrap_or(match purpose {
-                Purpose::Member | Purpose::Server => PEER_CA,
-                Purpose::Client => CLIENT_CA,
+                CertificatePurpose::Member | CertificatePurpose::Server => PEER_CA,
+                CertificatePurpose::Client => CLIENT_CA,
             });
             issue(directory, purpose, name, hosts, ca).map_err(CliError::failed)?;
             (
@@ -143,12 +143,12 @@ pub(crate) fn run(format: OutputFormat, command: &CertCommand) -> Result<(), Cli
 
 fn issue(
     directory: CertificateDirectory<'_>,
-    purpose: Purpose,
+    purpose: CertificatePurpose,
     name: &str,
     hosts: &[String],
     ca: &str,
 ) -> anyhow::Result<()> {
-    if purpose == Purpose::Client && ca == PEER_CA {
+    if purpose == CertificatePurpose::Client && ca == PEER_CA {
         bail!(
             "a client with a certificate of {PEER_CA} would be a member of the cluster, which may do everything: use --ca {CLIENT_CA}, or \
              --member for a node"
@@ -156,28 +156,37 @@ fn issue(
     }
     let ca = directory.open_ca(ca)?;
     let hosts = match purpose {
-        Purpose::Member | Purpose::Server => names(name, hosts),
-        Purpose::Client => hosts.to_vec(),
+        CertificatePurpose::Member | CertificatePurpose::Server => names(name, hosts),
+        CertificatePurpose::Client => hosts.to_vec(),
     };
     directory.issue(&ca, name, &hosts, purpose)
 }
 
-fn next_step(directory: CertificateDirectory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
+fn next_step(
+    directory: CertificateDirectory<'_>,
+    purpose: CertificatePurpose,
+    ca: &str,
+    name: &str,
+) -> String {
     let certificate = shell_quote(&directory.certificate(name));
     let key = shell_quote(&directory.key(name));
-    let peers = if purpose == Purpose::Client { PEER_CA } else { ca };
+    let peers = if purpose == CertificatePurpose::Client {
+        PEER_CA
+    } else {
+        ca
+    };
     let [peers, clients] = [peers, CLIENT_CA].map(|ca| shell_quote(&directory.certificate(ca)));
     match purpose {
-        Purpose::Member => format!(
+        CertificatePurpose::Member => format!(
             "start raft-node and raft-replicator with: --tls-cert {certificate} --tls-key {key} --tls-ca {peers} --client-ca {clients} \
              --tls-peers require --tls-clients require"
         ),
-        Purpose::Server => {
+        CertificatePurpose::Server => {
             format!(
                 "start raft-node and raft-replicator with: --serving-cert {certificate} --serving-key {key}"
             )
         }
-        Purpose::Client => {
+        CertificatePurpose::Client => {
             format!("use it with: raftctl --cacert {peers} --cert {certificate} --key {key} status")
         }
     }
@@ -210,15 +219,15 @@ mod tests {
             path: path.path(),
             replaces: false,
         };
-        let error = issue(directory, Purpose::Member, "node1", &[], PEER_CA).unwrap_err();
+        let error = issue(directory, CertificatePurpose::Member, "node1", &[], PEER_CA).unwrap_err();
         assert!(error.to_string().contains("raftctl cert ca"), "{error}");
         for name in [PEER_CA, CLIENT_CA] {
             directory.create_ca(name).unwrap();
         }
         for (purpose, name, ca) in [
-            (Purpose::Member, "node1", PEER_CA),
-            (Purpose::Server, "demo", PEER_CA),
-            (Purpose::Client, "ops", CLIENT_CA),
+            (CertificatePurpose::Member, "node1", PEER_CA),
+            (CertificatePurpose::Server, "demo", PEER_CA),
+            (CertificatePurpose::Client, "ops", CLIENT_CA),
         ] {
             issue(directory, purpose, name, &["a.example".to_owned()], ca).unwrap();
             key_pair(&directory.certificate(name), &directory.key(name)).unwrap();
@@ -235,10 +244,10 @@ mod tests {
             issue(forced, purpose, name, &[], ca).unwrap();
             assert_ne!(fs::read(directory.key(name)).unwrap(), before);
         }
-        let error = issue(directory, Purpose::Client, "shop", &[], PEER_CA).unwrap_err();
+        let error = issue(directory, CertificatePurpose::Client, "shop", &[], PEER_CA).unwrap_err();
         assert!(error.to_string().contains("would be a member"), "{error}");
         let member = ca_certificates(&directory.certificate("node1")).unwrap();
-        let names = raftlog_tls::Names::of(&member[0]).unwrap();
+        let names = raftlog_tls::CertificateNames::of(&member[0]).unwrap();
         assert_eq!(names.dns, ["node1", "localhost"]);
     }
 }

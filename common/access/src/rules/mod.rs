@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 use serde::Deserialize;
 
 use crate::identity::CallerIdentity;
@@ -78,10 +78,10 @@ impl PermissionSet {
 pub(crate) struct AccessFile {
     /// Replaces the mode of `--tls-peers`.
     #[serde(default)]
-    pub(crate) peers: Option<Mode>,
+    pub(crate) peers: Option<TlsMode>,
     /// Replaces the mode of `--tls-clients`.
     #[serde(default)]
-    pub(crate) clients: Option<Mode>,
+    pub(crate) clients: Option<TlsMode>,
     #[serde(default, deserialize_with = "present")]
     anonymous: Option<Vec<Permission>>,
     #[serde(default, deserialize_with = "present")]

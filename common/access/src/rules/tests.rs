@@ -111,7 +111,7 @@ fn file_without_rules_only_sets_modes() {
     }
     assert_eq!(
         AccessFile::parse("peers: prefer").unwrap().peers,
-        Some(Mode::Prefer)
+        Some(TlsMode::Prefer)
     );
 }
 

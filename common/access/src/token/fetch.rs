@@ -10,7 +10,7 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use raftlog_tls::{Client, Stream, ca_certificates, saved};
+use raftlog_tls::{MaybeTlsStream, TlsClient, ca_certificates, text_encoding};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -66,7 +66,9 @@ impl InClusterApiServer {
     async fn request_keys(&self) -> anyhow::Result<PublishedIssuerKeys> {
         let file = self.credentials.join("token");
         let token = fs::read(&file).map_err(|error| anyhow!("cannot read {}: {error}", file.display()))?;
-        let token = String::from_utf8_lossy(&saved::decode(&token)).trim().to_owned();
+        let token = String::from_utf8_lossy(&text_encoding::decode(&token))
+            .trim()
+            .to_owned();
         let origin = if self.host.contains(':') {
             format!("https://[{}]:{}", self.host, self.port)
         } else {
@@ -74,7 +76,7 @@ impl InClusterApiServer {
         };
         let failed =
             |error: &dyn std::fmt::Display| anyhow!("cannot connect to the API server at {origin}: {error}");
-        let client = Client::new(&ca_certificates(&self.credentials.join("ca.crt"))?, None)?;
+        let client = TlsClient::new(&ca_certificates(&self.credentials.join("ca.crt"))?, None)?;
         let stream = match self.connect(&client, &self.host).await {
             Ok(stream) => stream,
             Err(first) => self
@@ -101,9 +103,11 @@ impl InClusterApiServer {
     }
 
     /// Connects to a server whose certificate has this name.
-    async fn connect(&self, client: &Client, name: &str) -> std::io::Result<Stream> {
+    async fn connect(&self, client: &TlsClient, name: &str) -> std::io::Result<MaybeTlsStream> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        Ok(Stream::Right(Box::new(client.connect(name, stream).await?)))
+        Ok(MaybeTlsStream::Right(Box::new(
+            client.connect(name, stream).await?,
+        )))
     }
 }
 

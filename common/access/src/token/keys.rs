@@ -232,8 +232,8 @@ mod tests {
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use raftlog_net::listener::ConnectionLimiter;
-    use raftlog_tls::ca::{Ca, Purpose};
-    use raftlog_tls::{Audience, Files, Mode, Modes, Security};
+    use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
+    use raftlog_tls::{PortAudience, TlsFiles, TlsMode, TlsModes, TlsReloader};
     use serde_json::json;
     use tempfile::TempDir;
     use tokio::net::TcpListener;
@@ -255,18 +255,23 @@ mod tests {
             fs::write(directory.path().join(name), text).unwrap();
             vec![directory.path().join(name)]
         };
-        let authority = Ca::create("kubernetes", SystemTime::now()).unwrap();
-        let pair = authority.issue("api", &[name.to_owned()], Purpose::Server, SystemTime::now());
+        let authority = CertificateAuthority::create("kubernetes", SystemTime::now()).unwrap();
+        let pair = authority.issue(
+            "api",
+            &[name.to_owned()],
+            CertificatePurpose::Server,
+            SystemTime::now(),
+        );
         let pair = pair.unwrap();
         write("ca.crt", &authority.pair().certificate);
         write("token", "\u{feff}own\n");
-        let files = Files {
+        let files = TlsFiles {
             serving_cert: write("api.crt", &pair.certificate),
             serving_key: write("api.key", &pair.key),
-            ..Files::default()
+            ..TlsFiles::default()
         };
-        let security = Security::new(files, Modes::default());
-        security.load(None, Some(Mode::Require)).unwrap();
+        let security = TlsReloader::new(files, TlsModes::default());
+        security.load(None, Some(TlsMode::Require)).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = InClusterApiServer {
             host: "127.0.0.1".to_owned(),
@@ -274,7 +279,7 @@ mod tests {
             credentials: directory.path().to_owned(),
         };
         let listener = ConnectionLimiter::new(16).bound("api", listener);
-        let mut listener = listener.secured(security, Audience::Clients);
+        let mut listener = listener.secured(security, PortAudience::Clients);
         let responses = Arc::new(Mutex::new(published));
         let shared = Arc::clone(&responses);
         let service = service_fn(move |request| {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use raftlog_tls::saved;
-use raftlog_tls::secrets::shown_path;
+use raftlog_tls::secrets::redacted_path;
+use raftlog_tls::text_encoding;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -43,7 +43,7 @@ impl<T> FileBackedSetting<T> {
     pub(super) async fn value(&mut self) -> anyhow::Result<Arc<T>> {
         let error = self.read().await.err().map(|error| {
             let flag = self.flag;
-            let path = shown_path(&self.path);
+            let path = redacted_path(&self.path);
             format!("cannot use the file of {flag}, {path}: {error}")
         });
         if error != self.error {
@@ -67,7 +67,7 @@ impl<T> FileBackedSetting<T> {
         let contents = reading.await.map_err(anyhow::Error::msg)?;
         let contents = contents.map_err(anyhow::Error::msg)?;
         if self.last.as_ref().is_none_or(|(last, _)| *last != contents) {
-            let value = (self.parse)(&saved::decode(&contents))?;
+            let value = (self.parse)(&text_encoding::decode(&contents))?;
             self.last = Some((contents, Arc::new(value)));
         }
         Ok(())

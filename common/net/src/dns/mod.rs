@@ -20,7 +20,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use raftlog_proto::http2;
-use raftlog_tls::{Client, Connector};
+use raftlog_tls::{MaybeTlsConnector, TlsClient};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::codegen::BoxFuture;
@@ -49,7 +49,7 @@ impl DnsCache {
     pub async fn connect(
         &self,
         url: &str,
-        tls: Option<Client>,
+        tls: Option<TlsClient>,
         timeout: Duration,
         settings: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<DialedChannel, Error> {
@@ -62,7 +62,7 @@ impl DnsCache {
             });
         }
         let memory = Arc::new(StaleAddressFallback::default());
-        let connector = Connector::new(self.connector(timeout, &memory), tls);
+        let connector = MaybeTlsConnector::new(self.connector(timeout, &memory), tls);
         let channel = open_with(endpoint, connector).await?;
         memory.is_closed.store(true, Ordering::Relaxed);
         Ok(DialedChannel {
@@ -75,13 +75,13 @@ impl DnsCache {
     pub async fn connect_socket(
         &self,
         url: &str,
-        tls: Option<Client>,
+        tls: Option<TlsClient>,
         timeout: Duration,
     ) -> Result<Box<dyn AsyncSocket>, Box<dyn std::error::Error + Send + Sync>> {
         if let Some(path) = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:")) {
             return Ok(Box::new(UnixStream::connect(path).await?));
         }
-        let mut connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
+        let mut connector = MaybeTlsConnector::new(self.connector(timeout, &Arc::default()), tls);
         std::future::poll_fn(|context| connector.poll_ready(context)).await?;
         Ok(Box::new(connector.call(url.parse()?).await?.into_inner()))
     }
@@ -90,12 +90,12 @@ impl DnsCache {
     pub fn connect_lazy(
         &self,
         url: &str,
-        tls: Option<Client>,
+        tls: Option<TlsClient>,
         timeout: Duration,
         settings: impl FnOnce(Endpoint) -> Endpoint,
     ) -> Result<Channel, Error> {
         let endpoint = settings(endpoint(url, tls.is_some())?);
-        let connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
+        let connector = MaybeTlsConnector::new(self.connector(timeout, &Arc::default()), tls);
         Ok(open_lazy(endpoint, connector))
     }
 
@@ -125,12 +125,12 @@ pub fn open(endpoint: Endpoint) -> BoxFuture<Channel, Error> {
 /// Like [`open`], these are neither generic nor `async`.
 fn open_with(
     endpoint: Endpoint,
-    connector: Connector<HttpConnector<CachingDnsResolver>>,
+    connector: MaybeTlsConnector<HttpConnector<CachingDnsResolver>>,
 ) -> BoxFuture<Channel, Error> {
     Box::pin(async move { http2::channel(endpoint).connect_with_connector(connector).await })
 }
 
-fn open_lazy(endpoint: Endpoint, connector: Connector<HttpConnector<CachingDnsResolver>>) -> Channel {
+fn open_lazy(endpoint: Endpoint, connector: MaybeTlsConnector<HttpConnector<CachingDnsResolver>>) -> Channel {
     http2::channel(endpoint).connect_with_connector_lazy(connector)
 }
 

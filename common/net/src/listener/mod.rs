@@ -25,7 +25,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_tls::{Audience, Security};
+use raftlog_tls::{PortAudience, TlsReloader};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -239,7 +239,7 @@ impl BoundedListener {
     /// Accepts TLS as well, or instead of plaintext, as the settings say. The first byte of a connection tells them apart. Calls without
     /// TLS arrive even if the settings require TLS, so that they can be rejected with a message: see [`CallerConnection::channel`].
     #[must_use]
-    pub fn secured(self, security: Security, audience: Audience) -> Self {
+    pub fn secured(self, security: TlsReloader, audience: PortAudience) -> Self {
         Self {
             security: Some(PortSecurity {
                 security,
@@ -367,8 +367,8 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use raftlog_tls::ca::{Ca, Purpose};
-    use raftlog_tls::{Files, Mode, Modes, Presented};
+    use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
+    use raftlog_tls::{ClientCertIdentity, TlsFiles, TlsMode, TlsModes};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tonic::transport::server::Connected as _;
 
@@ -450,36 +450,41 @@ mod tests {
     }
 
     /// Writes a certificate with its CA to a directory.
-    fn files(directory: &Path) -> Files {
+    fn files(directory: &Path) -> TlsFiles {
         let now = SystemTime::now();
-        let authority = Ca::create("peers", now).unwrap();
+        let authority = CertificateAuthority::create("peers", now).unwrap();
         let pair = authority
-            .issue("node1", &["127.0.0.1".to_owned()], Purpose::Member, now)
+            .issue(
+                "node1",
+                &["127.0.0.1".to_owned()],
+                CertificatePurpose::Member,
+                now,
+            )
             .unwrap();
         let write = |name: &str, text: &str| {
             let path = directory.join(name);
             std::fs::write(&path, text).unwrap();
             Some(path)
         };
-        Files {
+        TlsFiles {
             peer_cert: write("peer.crt", &pair.certificate),
             peer_key: write("peer.key", &pair.key),
             peer_ca: write("peer-ca.crt", &authority.pair().certificate),
-            ..Files::default()
+            ..TlsFiles::default()
         }
     }
 
     #[tokio::test]
     async fn port_tells_tls_from_plaintext_and_closes_connections_that_are_not_allowed_any_more() {
         let directory = tempfile::tempdir().unwrap();
-        let modes = Modes {
-            peers: Mode::Allow,
-            clients: Mode::Allow,
+        let modes = TlsModes {
+            peers: TlsMode::Allow,
+            clients: TlsMode::Allow,
         };
-        let security = Security::new(files(directory.path()), modes);
+        let security = TlsReloader::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
         let (bounded, address) = listener(&ConnectionLimiter::new(8)).await;
-        let mut bounded = bounded.secured(security.clone(), Audience::Both);
+        let mut bounded = bounded.secured(security.clone(), PortAudience::Both);
         let serve = async |connection: &mut InboundConnection| {
             let mut greeting = [0; GREETING];
             connection.read_exact(&mut greeting).await.unwrap();
@@ -487,7 +492,7 @@ mod tests {
             connection.flush().await.unwrap();
             connection.connect_info().channel()
         };
-        let call = async |mut stream: raftlog_tls::Stream| {
+        let call = async |mut stream: raftlog_tls::MaybeTlsStream| {
             let mut sent = [7; GREETING];
             let mut response = [0; GREETING];
             stream.write_all(&sent).await.unwrap();
@@ -499,14 +504,17 @@ mod tests {
         };
         let plain = TcpStream::connect(address).await.unwrap();
         let mut accepted = bounded.accept().await;
-        let (mut plain, channel) = tokio::join!(call(raftlog_tls::Stream::Left(plain)), serve(&mut accepted));
+        let (mut plain, channel) = tokio::join!(
+            call(raftlog_tls::MaybeTlsStream::Left(plain)),
+            serve(&mut accepted)
+        );
         assert_eq!(channel, ConnectionSecurity::Plaintext);
 
         let client = security.current().client().unwrap().clone();
         let connecting = async {
             let stream = TcpStream::connect(address).await.unwrap();
             let stream = client.connect("127.0.0.1", stream).await.unwrap();
-            call(raftlog_tls::Stream::Right(Box::new(stream))).await
+            call(raftlog_tls::MaybeTlsStream::Right(Box::new(stream))).await
         };
         let serving = async {
             let mut connection = bounded.accept().await;
@@ -514,10 +522,15 @@ mod tests {
             (connection, channel)
         };
         let (_tls, (mut encrypted, channel)) = tokio::join!(connecting, serving);
-        assert_eq!(channel, ConnectionSecurity::Tls(Arc::new(Presented::Member)));
+        assert_eq!(
+            channel,
+            ConnectionSecurity::Tls(Arc::new(ClientCertIdentity::Member))
+        );
 
         let waiting = tokio::spawn(async move { accepted.read(&mut [0]).await });
-        security.load(Some(Mode::Require), Some(Mode::Require)).unwrap();
+        security
+            .load(Some(TlsMode::Require), Some(TlsMode::Require))
+            .unwrap();
         assert_eq!(
             waiting.await.unwrap().unwrap_err().kind(),
             io::ErrorKind::ConnectionAborted
@@ -579,16 +592,16 @@ mod tests {
     #[tokio::test]
     async fn handshake_has_a_time_limit_although_the_server_writes_first() {
         let directory = tempfile::tempdir().unwrap();
-        let modes = Modes {
-            peers: Mode::Require,
-            clients: Mode::Require,
+        let modes = TlsModes {
+            peers: TlsMode::Require,
+            clients: TlsMode::Require,
         };
-        let security = Security::new(files(directory.path()), modes);
+        let security = TlsReloader::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
         tokio::time::pause();
         for sent in [&[][..], &[22, 3, 1]] {
             let (bounded, address) = listener(&ConnectionLimiter::new(1)).await;
-            let mut bounded = bounded.secured(security.clone(), Audience::Both);
+            let mut bounded = bounded.secured(security.clone(), PortAudience::Both);
             let mut caller = TcpStream::connect(address).await.unwrap();
             let mut accepted = bounded.accept().await;
             caller.write_all(sent).await.unwrap();
@@ -617,14 +630,14 @@ mod tests {
         }
 
         let directory = tempfile::tempdir().unwrap();
-        let modes = Modes {
-            peers: Mode::Allow,
-            clients: Mode::Allow,
+        let modes = TlsModes {
+            peers: TlsMode::Allow,
+            clients: TlsMode::Allow,
         };
-        let security = Security::new(files(directory.path()), modes);
+        let security = TlsReloader::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
         let (bounded, address) = listener(&ConnectionLimiter::new(1)).await;
-        let mut bounded = bounded.secured(security.clone(), Audience::Both).with_http1();
+        let mut bounded = bounded.secured(security.clone(), PortAudience::Both).with_http1();
         for sent in [&[][..], &[22, 3, 1], b"PRI"] {
             let mut caller = TcpStream::connect(address).await.unwrap();
             caller.write_all(sent).await.unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftlog_process::clock;
 use raftlog_time::UnixMicros;
-use raftlog_tls::{Audience, Presented, Security, Settings, chain_expiry};
+use raftlog_tls::{ActiveTlsSettings, ClientCertIdentity, PortAudience, TlsReloader, chain_expiry};
 use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
@@ -22,21 +22,21 @@ pub enum ConnectionSecurity {
     /// Without TLS.
     Plaintext,
     /// With TLS. The client has shown this certificate.
-    Tls(Arc<Presented>),
+    Tls(Arc<ClientCertIdentity>),
 }
 
 impl ConnectionSecurity {
     /// Whether the client has shown a certificate that is not accepted.
     pub fn has_rejected_certificate(&self) -> bool {
-        matches!(self, Self::Tls(presented) if matches!(**presented, Presented::Rejected(_)))
+        matches!(self, Self::Tls(presented) if matches!(**presented, ClientCertIdentity::Rejected(_)))
     }
 }
 
 /// The TLS settings of a port.
 #[derive(Debug, Clone)]
 pub(super) struct PortSecurity {
-    pub(super) security: Security,
-    pub(super) audience: Audience,
+    pub(super) security: TlsReloader,
+    pub(super) audience: PortAudience,
     /// Clients may choose HTTP/1.1 if they do not offer HTTP/2.
     pub(super) offers_http1: bool,
 }
@@ -50,7 +50,7 @@ pub(super) struct ConnectionTlsState {
     port: PortSecurity,
     pub(super) client_chain: ClientCertChain,
     /// The verification result of the client's certificate, and the settings under which it was verified.
-    verified: Mutex<Option<(Arc<Settings>, Arc<Presented>)>>,
+    verified: Mutex<Option<(Arc<ActiveTlsSettings>, Arc<ClientCertIdentity>)>>,
     /// When `client_chain` expires.
     expiry: OnceLock<Option<UnixMicros>>,
     /// Cancelled to close the connection.
@@ -111,7 +111,7 @@ impl ConnectionTlsState {
     /// See [`CallerConnection::certificate_expiry`](super::CallerConnection::certificate_expiry).
     pub(super) fn certificate_expiry(&self) -> Option<UnixMicros> {
         let (chain, at) = self.client_chain.get()?;
-        if !matches!(self.channel(), ConnectionSecurity::Tls(presented) if matches!(*presented, Presented::Client(_)))
+        if !matches!(self.channel(), ConnectionSecurity::Tls(presented) if matches!(*presented, ClientCertIdentity::Client(_)))
         {
             return None;
         }
@@ -131,7 +131,7 @@ impl ConnectionTlsState {
 
     /// Whether the client is a member of the cluster.
     pub(super) fn is_member(&self) -> bool {
-        matches!(self.channel(), ConnectionSecurity::Tls(presented) if *presented == Presented::Member)
+        matches!(self.channel(), ConnectionSecurity::Tls(presented) if *presented == ClientCertIdentity::Member)
     }
 
     /// Whether the settings in force and the client's certificate allow the connection to stay.

@@ -23,7 +23,7 @@ use raftlog_storage::{
 use raftlog_telemetry::logging::LoggingHandle;
 use raftlog_telemetry::rate_limited_log::{RateLimitedLog, SuppressedLineMetrics};
 use raftlog_telemetry::{http, process};
-use raftlog_tls::Security;
+use raftlog_tls::TlsReloader;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -280,7 +280,7 @@ fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
 
 /// Reads certificates and access rules.
 fn open_guard(config: &Config) -> anyhow::Result<AccessGuard> {
-    let security = Security::new(config.security.files(config.listen.ip()), config.security.modes());
+    let security = TlsReloader::new(config.security.files(config.listen.ip()), config.security.modes());
     let files = AccessFiles {
         rules: config.security.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftlog_tls::{Files, Mode, Modes, Version};
+use raftlog_tls::{TlsFiles, TlsMode, TlsModes, TlsVersion};
 
 /// Certificates, keys and access rules. All files are read again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -47,11 +47,11 @@ pub(super) struct SecurityFlags {
 
     /// TLS for its node [default: require with --tls-ca, otherwise off]
     #[arg(long, env = "REPLICATOR_TLS_PEERS", value_name = "MODE")]
-    tls_peers: Option<Mode>,
+    tls_peers: Option<TlsMode>,
 
     /// TLS for clients
     #[arg(long, env = "REPLICATOR_TLS_CLIENTS", value_name = "MODE", default_value_t)]
-    tls_clients: Mode,
+    tls_clients: TlsMode,
 
     /// Oldest version of TLS that clients may use; 1.2 is for proxies such as Envoy. Members always use 1.3
     #[arg(
@@ -60,7 +60,7 @@ pub(super) struct SecurityFlags {
         value_name = "VERSION",
         default_value = "1.3"
     )]
-    tls_min_version: Version,
+    tls_min_version: TlsVersion,
 
     /// Access rules (YAML); without them every client may do everything
     #[arg(long, env = "REPLICATOR_ACCESS", value_name = "FILE")]
@@ -69,21 +69,21 @@ pub(super) struct SecurityFlags {
 
 impl SecurityFlags {
     /// The modes, with their defaults.
-    pub(super) fn modes(&self) -> Modes {
+    pub(super) fn modes(&self) -> TlsModes {
         let peers = if self.tls_ca.is_some() {
-            Mode::Require
+            TlsMode::Require
         } else {
-            Mode::Off
+            TlsMode::Off
         };
-        Modes {
+        TlsModes {
             peers: self.tls_peers.unwrap_or(peers),
             clients: self.tls_clients,
         }
     }
 
     /// The files with certificates and keys, for a replicator that listens on this address.
-    pub(super) fn files(&self, address: IpAddr) -> Files {
-        Files {
+    pub(super) fn files(&self, address: IpAddr) -> TlsFiles {
+        TlsFiles {
             peer_cert: self.tls_cert.clone(),
             peer_key: self.tls_key.clone(),
             peer_ca: self.tls_ca.clone(),
@@ -92,7 +92,7 @@ impl SecurityFlags {
             client_ca: self.client_ca.clone(),
             client_hosts: Vec::from_iter((!address.is_unspecified()).then(|| address.to_string())),
             min_version: self.tls_min_version,
-            ..Files::default()
+            ..TlsFiles::default()
         }
     }
 }

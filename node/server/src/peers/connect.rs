@@ -8,7 +8,7 @@ use raftlog_net::dns::{AsyncSocket, DialedChannel, DnsCache};
 use raftlog_process::systemd::with_hidden_socket_hint;
 use raftlog_text::root_cause;
 use raftlog_time::ExponentialBackoff;
-use raftlog_tls::{Client, Security, Settings};
+use raftlog_tls::{ActiveTlsSettings, TlsClient, TlsReloader};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::config::{host, is_loopback};
@@ -21,16 +21,16 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// Connects to other members of the cluster, with TLS if the settings say so.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Dialer {
-    security: Security,
+    security: TlsReloader,
 }
 
 impl Dialer {
-    pub(crate) fn new(security: Security) -> Self {
+    pub(crate) fn new(security: TlsReloader) -> Self {
         Self { security }
     }
 
     /// The settings of new connections.
-    pub(crate) fn settings(&self) -> Arc<Settings> {
+    pub(crate) fn settings(&self) -> Arc<ActiveTlsSettings> {
         self.security.current()
     }
 
@@ -41,7 +41,7 @@ impl Dialer {
 
     /// Returns once a CA is not trusted any more that was trusted under `settings`. Connections from that time may lead to a server
     /// with a certificate of that CA, and have to be made again.
-    pub(crate) async fn distrusts(&self, mut settings: Arc<Settings>) {
+    pub(crate) async fn distrusts(&self, mut settings: Arc<ActiveTlsSettings>) {
         loop {
             settings.replaced().await;
             let current = self.settings();
@@ -99,7 +99,11 @@ impl Dialer {
         socket.map_err(|error| anyhow!(root_cause(&*error)))
     }
 
-    fn to_replicator<'a>(&self, url: &'a str, requires: bool) -> anyhow::Result<(&'a str, Option<Client>)> {
+    fn to_replicator<'a>(
+        &self,
+        url: &'a str,
+        requires: bool,
+    ) -> anyhow::Result<(&'a str, Option<TlsClient>)> {
         let Some(address) = self.secured(url, requires) else {
             return Ok((url, None));
         };
@@ -110,13 +114,17 @@ impl Dialer {
 }
 
 /// A connection to a member at `HOST:PORT` that opens on first use, and again whenever it broke.
-pub(crate) fn connect_lazy(address: &str, tls: &Settings, timeout: Duration) -> anyhow::Result<Channel> {
+pub(crate) fn connect_lazy(
+    address: &str,
+    tls: &ActiveTlsSettings,
+    timeout: Duration,
+) -> anyhow::Result<Channel> {
     let tls = tls.to_members().cloned();
     let channel = DnsCache::of_process().connect_lazy(&url(address), tls, timeout, settings(timeout));
     channel.map_err(|error| anyhow!(root_cause(&error)))
 }
 
-async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> anyhow::Result<DialedChannel> {
+async fn open(address: &str, tls: Option<TlsClient>, timeout: Duration) -> anyhow::Result<DialedChannel> {
     let url = url(address);
     let connecting = DnsCache::of_process().connect(&url, tls, timeout, settings(timeout));
     match tokio::time::timeout(timeout, connecting).await {

@@ -9,7 +9,7 @@ use raftlog_core::Status;
 use raftlog_proto::v1::Header;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::Member;
-use raftlog_tls::Settings;
+use raftlog_tls::ActiveTlsSettings;
 use tonic::transport::Channel;
 
 use crate::peers::connect::{self, Dialer};
@@ -23,7 +23,7 @@ pub(crate) struct Connections {
 #[derive(Clone)]
 pub(crate) struct Connection {
     address: Arc<str>,
-    settings: Arc<Settings>,
+    settings: Arc<ActiveTlsSettings>,
     pub(crate) channel: Channel,
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PostParams};
 use kube::{Api, Client, ResourceExt as _};
-use raftlog_tls::ca::{Pair, Purpose};
-use raftlog_tls::{Client as TlsClient, Mode};
+use raftlog_tls::ca::{CertificatePurpose, PemCertAndKey};
+use raftlog_tls::{TlsClient, TlsMode};
 use serde_json::{Value, json};
 
 use super::applier::merge;
@@ -65,7 +65,7 @@ pub struct Inputs {
     /// The nodes with their reports.
     pub members: Vec<Member>,
     /// The mode between nodes; none if it is unknown.
-    pub mode: Option<Mode>,
+    pub mode: Option<TlsMode>,
 }
 
 impl Circumstances<'_> {
@@ -73,7 +73,7 @@ impl Circumstances<'_> {
     /// because no node depends on the CA of another.
     fn nodes_confirm(&self, confirms: impl Fn(&Reported) -> bool, since: Seconds) -> bool {
         let waited = self.now.saturating_sub(since);
-        self.facts.mode == Some(Mode::Off) || suffices(&self.facts.members, confirms, waited)
+        self.facts.mode == Some(TlsMode::Off) || suffices(&self.facts.members, confirms, waited)
     }
 
     /// The next set of peer certificates.
@@ -94,7 +94,7 @@ impl Circumstances<'_> {
         let patience = if self.is_revoked(set) { REVOKED_WITHIN } else { DAY };
         set.advance(&Facts {
             name: &self.title("peers"),
-            purpose: Purpose::Member,
+            purpose: CertificatePurpose::Member,
             names: &tls::peer_names(self.cluster),
             now: self.now,
             renew_before: self.facts.renew_before,
@@ -114,7 +114,7 @@ impl Circumstances<'_> {
         let is_urgent = self.is_revoked(set);
         set.advance(&Facts {
             name: &self.title("servers"),
-            purpose: Purpose::Server,
+            purpose: CertificatePurpose::Server,
             names: &tls::serving_names(self.cluster),
             now: self.now,
             renew_before: self.facts.renew_before,
@@ -445,7 +445,7 @@ fn texts(certified: &Certified, part: &str) -> [(String, String); 2] {
 /// if they were lost.
 fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
     let text = |key: &str| data.get(&format!("{part}.{key}")).cloned();
-    let pair = Pair {
+    let pair = PemCertAndKey {
         certificate: text("crt")?,
         key: text("key")?,
     };
@@ -510,7 +510,11 @@ mod tests {
     #[test]
     fn nodes_need_not_confirm_a_rotation_only_if_they_are_known_to_use_no_tls() {
         let cluster = cluster("replicas: 3");
-        for (mode, expected) in [(Some(Mode::Off), true), (Some(Mode::Allow), false), (None, false)] {
+        for (mode, expected) in [
+            (Some(TlsMode::Off), true),
+            (Some(TlsMode::Allow), false),
+            (None, false),
+        ] {
             let circumstances = Circumstances {
                 cluster: &cluster,
                 now: NOW,

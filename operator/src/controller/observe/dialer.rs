@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use raftlog_net::dns::DnsCache;
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use tonic::transport::Channel;
 
 use crate::resources::names::PEER_PORT;
@@ -23,9 +23,9 @@ pub enum Dial {
     #[default]
     Plaintext,
     /// By TLS, and by plaintext if that fails: images of earlier versions know no TLS.
-    Either(Client),
+    Either(TlsClient),
     /// By TLS only.
-    Tls(Client),
+    Tls(TlsClient),
 }
 
 /// Connects to the nodes of one cluster. Clones share their [`Dial`].
@@ -60,7 +60,7 @@ impl Dialer {
     }
 }
 
-async fn connect(address: SocketAddr, tls: Option<Client>) -> anyhow::Result<Channel> {
+async fn connect(address: SocketAddr, tls: Option<TlsClient>) -> anyhow::Result<Channel> {
     let url = format!("http://{address}");
     let connecting = DnsCache::of_process().connect(&url, tls, CONNECT_MAX, |endpoint| {
         endpoint

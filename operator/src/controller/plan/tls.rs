@@ -1,7 +1,7 @@
 //! Decides which clusters have certificates, and chooses the next TLS mode between their nodes.
 
 use raftlog_health::RaftStatusView;
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 
 use super::{Desired, restore};
 use crate::ca::mode;
@@ -89,7 +89,7 @@ pub fn has_tls(desired: &Desired<'_>, observed: &Observed) -> bool {
 }
 
 fn has_mode(observed: &Observed) -> bool {
-    observed.record.peer_tls.is_some_and(|mode| mode > Mode::Allow)
+    observed.record.peer_tls.is_some_and(|mode| mode > TlsMode::Allow)
 }
 
 /// Whether the operator reads and writes the cluster's Secrets. Without the flag for certificates, it may lack the RBAC permission, and a
@@ -103,7 +103,7 @@ pub fn uses_secrets(desired: &Desired<'_>, observed: &Observed) -> bool {
             .or_else(|| first_mode(observed, target(cluster)))
     };
     has_tls(desired, observed)
-        && (desired.certificates_by_default || needs_certificates(cluster) || mode() != Some(Mode::Off))
+        && (desired.certificates_by_default || needs_certificates(cluster) || mode() != Some(TlsMode::Off))
 }
 
 /// The next mode; `None` while the mode in force is unknown.
@@ -111,7 +111,7 @@ pub(super) fn next_mode(
     desired: &Desired<'_>,
     observed: &Observed,
     raft: &RaftStatusView<'_>,
-) -> Option<Mode> {
+) -> Option<TlsMode> {
     if !has_tls(desired, observed) || !is_ready(desired, observed) {
         return observed.record.peer_tls;
     }
@@ -131,20 +131,20 @@ pub(super) fn next_mode(
 
 /// The mode of a new cluster is the mode of its spec, and that of a cluster without certificates is off. If the record was lost, it is the
 /// lowest that a node reports: all nodes understand that.
-fn first_mode(observed: &Observed, target: Mode) -> Option<Mode> {
+fn first_mode(observed: &Observed, target: TlsMode) -> Option<TlsMode> {
     match &observed.stateful_set {
-        Some(set) if !set.has_certificates => return Some(Mode::Off),
+        Some(set) if !set.has_certificates => return Some(TlsMode::Off),
         None if !observed.is_formed() => return Some(target),
         _ if observed.pods.is_empty() => return Some(target),
         _ => {}
     }
     let responding = observed.pods.values().filter(|pod| pod.node.is_some());
-    let modes = responding.map(|pod| pod.tls.as_ref().map_or(Mode::Off, |tls| tls.peers));
+    let modes = responding.map(|pod| pod.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers));
     modes.min()
 }
 
 /// The ConfigMaps with CAs and access rules. `mode` is the recorded mode.
-pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<Mode>) -> Vec<Resource> {
+pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<TlsMode>) -> Vec<Resource> {
     let cluster = desired.cluster;
     let certificates = observed.certificates.iter();
     let mut objects: Vec<Resource> = certificates

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use jiff::Timestamp;
 use kube::{Resource as _, ResourceExt as _};
-use raftlog_tls::{Client as TlsClient, Mode};
+use raftlog_tls::{TlsClient, TlsMode};
 
 use super::Task;
 use crate::ca::Seconds;
@@ -140,8 +140,8 @@ impl Task {
 /// TLS, the images of a new cluster may know none: then the operator has to learn that from the nodes before it can form the cluster.
 fn dial(client: Option<TlsClient>, cluster: &RaftCluster, record: &Record) -> Dial {
     match (client, record.peer_tls) {
-        (None, _) | (_, Some(Mode::Off | Mode::Allow)) => Dial::Plaintext,
-        (Some(client), Some(Mode::Require))
+        (None, _) | (_, Some(TlsMode::Off | TlsMode::Allow)) => Dial::Plaintext,
+        (Some(client), Some(TlsMode::Require))
             if cluster.spec.tls.is_some() && record.good_template.is_some() =>
         {
             Dial::Tls(client)
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn plaintext_is_refused_once_a_cluster_that_requires_tls_has_worked() {
         let now = SystemTime::now();
-        let ca = raftlog_tls::ca::Ca::create("peers", now).unwrap();
+        let ca = raftlog_tls::ca::CertificateAuthority::create("peers", now).unwrap();
         let roots = [der(&ca.pair().certificate).unwrap()];
         let client = TlsClient::new(&roots, None).unwrap();
         let dial = |spec: &str, mode, has_worked: bool| {
@@ -204,12 +204,12 @@ mod tests {
             }
         };
         for (spec, mode, has_worked, expected) in [
-            ("tls: {peers: Require}", Some(Mode::Require), true, "tls"),
-            ("tls: {peers: Require}", Some(Mode::Require), false, "either"),
-            ("tls: {peers: Require}", Some(Mode::Prefer), true, "either"),
-            ("tls: {peers: Require}", Some(Mode::Allow), true, "plaintext"),
+            ("tls: {peers: Require}", Some(TlsMode::Require), true, "tls"),
+            ("tls: {peers: Require}", Some(TlsMode::Require), false, "either"),
+            ("tls: {peers: Require}", Some(TlsMode::Prefer), true, "either"),
+            ("tls: {peers: Require}", Some(TlsMode::Allow), true, "plaintext"),
             ("tls: {peers: Require}", None, true, "either"),
-            ("replicas: 3", Some(Mode::Require), true, "either"),
+            ("replicas: 3", Some(TlsMode::Require), true, "either"),
         ] {
             assert_eq!(
                 dial(spec, mode, has_worked),

@@ -2,7 +2,7 @@
 
 use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::NodeStatus;
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 
 use super::Observed;
 use crate::ca::{CertificateSet, Member, Reported, Seconds, mode};
@@ -48,7 +48,7 @@ impl Certificates {
 }
 
 /// The wanted mode between nodes.
-pub fn target(cluster: &RaftCluster) -> Mode {
+pub fn target(cluster: &RaftCluster) -> TlsMode {
     cluster
         .spec
         .tls

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use raftlog_tls::secrets::shown_value;
+use raftlog_tls::secrets::redacted_value;
 
 /// Maximum number of endpoints in a list.
 pub const ENDPOINTS_MAX: usize = 256;
@@ -144,7 +144,7 @@ fn split(text: &str) -> Result<(bool, &str, &str), String> {
 
 /// Fails without quoting the text if it may contain a secret. This has to come first, because other errors quote parts of the text.
 fn refuse_secrets(text: &str) -> Result<(), String> {
-    let shown = shown_value(text);
+    let shown = redacted_value(text);
     if shown == text {
         Ok(())
     } else {

@@ -10,8 +10,8 @@ use std::{
 };
 
 use http::HeaderValue;
-use raftlog_tls::secrets::shown_path;
-use raftlog_tls::{Changes, TlsError, ca_certificates, key_pair, saved, web};
+use raftlog_tls::secrets::redacted_path;
+use raftlog_tls::{FileChangeDetector, TlsError, ca_certificates, key_pair, text_encoding, web};
 use rustls::pki_types::CertificateDer;
 
 use crate::{credentials::Credentials, endpoint::Endpoint, error::Error};
@@ -27,7 +27,7 @@ pub(crate) struct Security(Option<Mutex<Files>>);
 
 #[derive(Debug)]
 struct Files {
-    certificates: Followed<raftlog_tls::Client>,
+    certificates: Followed<raftlog_tls::TlsClient>,
     token: Option<Followed<HeaderValue>>,
     checked_at: Instant,
 }
@@ -35,7 +35,7 @@ struct Files {
 /// The certificates and the token that a call uses. Without TLS there are none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Identity {
-    certificates: Option<Arc<raftlog_tls::Client>>,
+    certificates: Option<Arc<raftlog_tls::TlsClient>>,
     token: Option<Arc<HeaderValue>>,
 }
 
@@ -77,7 +77,7 @@ impl Security {
         let mut files = files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.checked_at.elapsed() >= interval {
             files.checked_at = Instant::now();
-            files.certificates.follow(raftlog_tls::Client::may_replace);
+            files.certificates.follow(raftlog_tls::TlsClient::may_replace);
             if let Some(token) = &mut files.token {
                 token.follow(|_, _| true);
             }
@@ -91,7 +91,7 @@ impl Security {
 
 impl Identity {
     /// The certificates with which to connect; `None` without TLS.
-    pub(crate) fn certificates(&self) -> Option<&Arc<raftlog_tls::Client>> {
+    pub(crate) fn certificates(&self) -> Option<&Arc<raftlog_tls::TlsClient>> {
         self.certificates.as_ref()
     }
 
@@ -120,7 +120,7 @@ fn is_same<T>(one: Option<&Arc<T>>, other: Option<&Arc<T>>) -> bool {
 
 /// A value that follows its files.
 struct Followed<T> {
-    changes: Changes,
+    changes: FileChangeDetector,
     /// Whether changed files have not been read successfully yet. A certificate and its key do not change at the same moment.
     is_due: bool,
     read: Box<dyn Fn() -> Result<T, Error> + Send>,
@@ -129,7 +129,7 @@ struct Followed<T> {
 
 impl<T> Followed<T> {
     fn new(files: Vec<PathBuf>, read: impl Fn() -> Result<T, Error> + Send + 'static) -> Result<Self, Error> {
-        let changes = Changes::new(files);
+        let changes = FileChangeDetector::new(files);
         let value = Arc::new(read()?);
         Ok(Self {
             changes,
@@ -161,7 +161,7 @@ impl<T> fmt::Debug for Followed<T> {
     }
 }
 
-fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, Error> {
+fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::TlsClient, Error> {
     let invalid = |error: TlsError| Error::Invalid(error.to_string());
     let own = credentials.certificate.as_ref();
     let own = own.map(|(certificate, key)| key_pair(certificate, key).map(Arc::new));
@@ -173,7 +173,7 @@ fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, E
     } else {
         &given
     };
-    let client = raftlog_tls::Client::new(trusted, own).map_err(invalid)?;
+    let client = raftlog_tls::TlsClient::new(trusted, own).map_err(invalid)?;
     match &credentials.server_name {
         Some(name) => client.with_server_name(name).map_err(invalid),
         None => Ok(client),
@@ -195,9 +195,13 @@ fn system_ca_certificates() -> Result<&'static [CertificateDer<'static>], Error>
 fn read_token(file: &Path) -> Result<HeaderValue, Error> {
     let mut contents = Vec::new();
     let read = File::open(file).and_then(|file| file.take(TOKEN_BYTES_MAX + 1).read_to_end(&mut contents));
-    let size = read
-        .map_err(|error| Error::Invalid(format!("cannot read the token in {}: {error}", shown_path(file))))?;
-    let text = saved::decode(&contents);
+    let size = read.map_err(|error| {
+        Error::Invalid(format!(
+            "cannot read the token in {}: {error}",
+            redacted_path(file)
+        ))
+    })?;
+    let text = text_encoding::decode(&contents);
     let token = str::from_utf8(&text).unwrap_or_default().trim();
     let is_allowed = |byte: u8| byte.is_ascii_graphic();
     if token.is_empty()

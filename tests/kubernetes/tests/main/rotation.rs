@@ -10,7 +10,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
-use raftlog_tls::ca::{Ca, Purpose, VALIDITY};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose, VALIDITY};
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
@@ -41,7 +41,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
         });
         // The next CA for clients would sign after a month.
         let month_ago = SystemTime::now() - 31 * DAY;
-        let next = Ca::create(&format!("round {round}"), month_ago).unwrap();
+        let next = CertificateAuthority::create(&format!("round {round}"), month_ago).unwrap();
         without_operator(&installed, || {
             let data = json!({"next.crt": next.pair().certificate, "next.key": next.pair().key});
             patch(&installed, "secret/demo-serving-ca", &json!({"stringData": data}));
@@ -76,9 +76,14 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
     let mut expiring = Vec::new();
     without_operator(&installed, || {
         let then = SystemTime::now() - VALIDITY + Duration::from_hours(1);
-        let ca = Ca::create("years ago", then).unwrap();
+        let ca = CertificateAuthority::create("years ago", then).unwrap();
         let hosts = format!("*.demo-peers.{}.svc", installed.namespace());
-        let own = ca.issue("demo", &[hosts, "localhost".into()], Purpose::Member, then);
+        let own = ca.issue(
+            "demo",
+            &[hosts, "localhost".into()],
+            CertificatePurpose::Member,
+            then,
+        );
         let signer = ca.pair();
         let own = own.unwrap();
         let trust = json!({"data": {"ca.crt": signer.certificate}});

@@ -10,7 +10,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::{self, Toolbox};
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
-use raftlog_tls::ca::{Ca, Purpose};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 use serde_json::json;
 use test_support::wait::eventually_within;
 
@@ -260,9 +260,9 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("own", images);
     let namespace = installed.namespace();
-    let ca = Ca::create("company", SystemTime::now()).unwrap();
+    let ca = CertificateAuthority::create("company", SystemTime::now()).unwrap();
     let names = [format!("demo.{namespace}")];
-    let issue = || ca.issue("demo", &names, Purpose::Server, SystemTime::now());
+    let issue = || ca.issue("demo", &names, CertificatePurpose::Server, SystemTime::now());
     let own = issue().unwrap();
     let other = issue().unwrap();
     let secret = |key: &str| {

@@ -15,7 +15,7 @@ use aws_credential_types::{
 };
 use http::{Request, header::AUTHORIZATION};
 use object_store::client::HttpRequestBody;
-use raftlog_tls::secrets::shown_path;
+use raftlog_tls::secrets::redacted_path;
 use reqwest::Url;
 use serde::Deserialize;
 
@@ -100,7 +100,7 @@ impl ContainerCredentialService {
     async fn request_credentials(&self) -> Result<ContainerCredentialResponse, CloudRequestError> {
         let token = match &self.token_file {
             Some(file) => Some(options::read_secret_file(file).map_err(|error| {
-                CloudRequestError::new(format!("cannot read {}: {error}", shown_path(file)))
+                CloudRequestError::new(format!("cannot read {}: {error}", redacted_path(file)))
             })?),
             None => self.token.clone(),
         };

@@ -21,7 +21,7 @@ use aws_runtime::env_config::file::{EnvConfigFileKind as Kind, EnvConfigFiles};
 use aws_types::os_shim_internal::{Env, Fs};
 use futures::FutureExt as _;
 use raftlog_text::{causes, one_line, root_cause};
-use raftlog_tls::secrets::shown_path;
+use raftlog_tls::secrets::redacted_path;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
 use super::container::ContainerCredentialService;
@@ -109,7 +109,7 @@ impl AwsProfile {
     /// The profile, for messages.
     pub(super) fn origin(&self) -> String {
         let files = [&self.credentials, &self.config].into_iter().flatten();
-        let files: Vec<_> = files.map(|file| shown_path(file)).collect();
+        let files: Vec<_> = files.map(|file| redacted_path(file)).collect();
         let files = if files.is_empty() {
             "~/.aws".to_owned()
         } else {
@@ -123,7 +123,7 @@ impl AwsProfile {
             read_secret_file(path).map_err(|error| {
                 CloudRequestError::new(format!(
                     "cannot read the credentials in {}: {error}",
-                    shown_path(path)
+                    redacted_path(path)
                 ))
             })
         });

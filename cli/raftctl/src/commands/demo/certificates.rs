@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use raftlog_client::Credentials;
-use raftlog_tls::ca::{Ca, Purpose};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
 
 use crate::certificates::{CLIENT_CA, CertificateDirectory, PEER_CA, names, shell_quote};
 
@@ -28,7 +28,7 @@ impl DemoCertificates {
         });
         let peers = peers?;
         let clients = clients?;
-        let issue = |ca: &Ca, name: &str, hosts: &[String], purpose| {
+        let issue = |ca: &CertificateAuthority, name: &str, hosts: &[String], purpose| {
             if has(directory, name) {
                 return Ok(());
             }
@@ -36,9 +36,9 @@ impl DemoCertificates {
         };
         for number in 1..=nodes {
             let name = node(number);
-            issue(&peers, &name, &names(&name, &[]), Purpose::Member)?;
+            issue(&peers, &name, &names(&name, &[]), CertificatePurpose::Member)?;
         }
-        issue(&clients, CLIENT, &[], Purpose::Client)?;
+        issue(&clients, CLIENT, &[], CertificatePurpose::Client)?;
         Ok(certificates)
     }
 

@@ -13,7 +13,7 @@ use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REP
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
 use raftlog_replicate_log::relayed::PULLS_MAX;
-use raftlog_tls::Audience;
+use raftlog_tls::PortAudience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
@@ -55,11 +55,11 @@ impl Services {
         if self.operation_log { "clients" } else { "node" }
     }
 
-    fn audience(self) -> Audience {
+    fn audience(self) -> PortAudience {
         match (self.operation_log, self.replicator) {
-            (true, false) => Audience::Clients,
-            (false, true) => Audience::Members,
-            _ => Audience::Both,
+            (true, false) => PortAudience::Clients,
+            (false, true) => PortAudience::Members,
+            _ => PortAudience::Both,
         }
     }
 

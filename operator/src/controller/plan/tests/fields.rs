@@ -243,7 +243,7 @@ fn the_objects_of_a_released_operator_show_what_its_spec_had() {
         let mut set = World::stateful_set_of(&world.plan()).clone();
         set["spec"]["template"] = pod::template_with(&world.cluster, &world.images, settings);
         let has_archiver = world.cluster.spec.archive.is_some();
-        let access = resources::tls::access(&world.cluster, raftlog_tls::Mode::Require, 3);
+        let access = resources::tls::access(&world.cluster, raftlog_tls::TlsMode::Require, 3);
         let file = resources::tls::access_file_of(access.body.as_ref().unwrap());
         for (spec, expected) in [(spec, ""), (UNSIGNED, expected)] {
             world.observed.fields = Some(of_released(&set, None, file.as_ref(), has_archiver));

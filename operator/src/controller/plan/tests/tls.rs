@@ -1,6 +1,6 @@
 //! Tests the rollout of certificates and TLS modes.
 
-use raftlog_tls::Mode;
+use raftlog_tls::TlsMode;
 
 use super::*;
 use crate::ca::Reported;
@@ -8,7 +8,7 @@ use crate::controller::view::tls::Certificates;
 use crate::resources::pod;
 use crate::resources::tls::has_certificates;
 
-fn report(world: &mut World, node: u32, peers: Mode) {
+fn report(world: &mut World, node: u32, peers: TlsMode) {
     world.pod(node).tls = Some(Reported {
         peers,
         ..Reported::default()
@@ -100,7 +100,7 @@ fn a_running_cluster_goes_through_all_modes() {
     world.observed.record = world.record();
     assert_eq!(
         world.record().peer_tls,
-        Some(Mode::Off),
+        Some(TlsMode::Off),
         "no node reports TLS yet"
     );
 
@@ -108,11 +108,11 @@ fn a_running_cluster_goes_through_all_modes() {
     world.add_stateful_set(3);
     for node in 1..=3 {
         world.pod(node).revision = pod::revision(&world.template()).map(str::to_owned);
-        report(&mut world, node, Mode::Off);
+        report(&mut world, node, TlsMode::Off);
     }
     world.observed.record.good_template = Some(world.template());
     let revision = world.revision();
-    for mode in [Mode::Allow, Mode::Prefer, Mode::Require] {
+    for mode in [TlsMode::Allow, TlsMode::Prefer, TlsMode::Require] {
         assert_eq!(world.record().peer_tls, Some(mode));
         assert_ne!(
             access(&world).as_deref(),
@@ -127,11 +127,11 @@ fn a_running_cluster_goes_through_all_modes() {
         }
         assert_eq!(world.revision(), revision, "no step restarts a pod");
     }
-    assert_eq!(world.record().peer_tls, Some(Mode::Require));
+    assert_eq!(world.record().peer_tls, Some(TlsMode::Require));
     world.set_spec("tls: {peers: Allow}");
     assert_eq!(
         (world.record().peer_tls, world.revision()),
-        (Some(Mode::Prefer), revision)
+        (Some(TlsMode::Prefer), revision)
     );
 }
 
@@ -156,13 +156,13 @@ fn pods_get_certificates_only_once_these_and_an_access_file_exist() {
 fn secrets_are_left_alone_once_a_cluster_uses_no_tls() {
     let off = "tls: {peers: false, clients: false}";
     for (spec, mode, expected) in [
-        ("replicas: 3", Some(Mode::Off), false),
-        ("tls: {}", Some(Mode::Off), true),
-        (off, Some(Mode::Require), true),
-        (off, Some(Mode::Allow), true),
-        (off, Some(Mode::Off), false),
-        ("tls: {peers: false, secretName: mine}", Some(Mode::Off), false),
-        ("tls: {peers: false}", Some(Mode::Off), true),
+        ("replicas: 3", Some(TlsMode::Off), false),
+        ("tls: {}", Some(TlsMode::Off), true),
+        (off, Some(TlsMode::Require), true),
+        (off, Some(TlsMode::Allow), true),
+        (off, Some(TlsMode::Off), false),
+        ("tls: {peers: false, secretName: mine}", Some(TlsMode::Off), false),
+        ("tls: {peers: false}", Some(TlsMode::Off), true),
     ] {
         let mut world = World::formed(3);
         world.set_spec(spec);
@@ -201,12 +201,12 @@ fn a_lost_record_does_not_change_the_mode() {
     world.set_spec("tls: {}");
     world.add_stateful_set(3);
     world.observed.certificates = Some(Certificates::default());
-    for (node, mode) in [(1, Mode::Prefer), (2, Mode::Allow), (3, Mode::Prefer)] {
+    for (node, mode) in [(1, TlsMode::Prefer), (2, TlsMode::Allow), (3, TlsMode::Prefer)] {
         report(&mut world, node, mode);
     }
     assert_eq!(
         world.record().peer_tls,
-        Some(Mode::Allow),
+        Some(TlsMode::Allow),
         "all nodes understand it"
     );
     for node in 1..=3 {

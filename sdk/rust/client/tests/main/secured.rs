@@ -19,8 +19,8 @@ use raftlog_proto::{
         operations_server::{Operations, OperationsServer},
     },
 };
-use raftlog_tls::ca::{Ca, Purpose};
-use raftlog_tls::{Audience, Files, Mode, Modes, Presented, Security};
+use raftlog_tls::ca::{CertificateAuthority, CertificatePurpose};
+use raftlog_tls::{ClientCertIdentity, PortAudience, TlsFiles, TlsMode, TlsModes, TlsReloader};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_stream::{Stream, StreamExt as _, wrappers::ReceiverStream};
@@ -53,7 +53,7 @@ impl Node {
             return Err(Status::unauthenticated("this port requires TLS"));
         };
         state.callers.push(match &*presented {
-            Presented::Client(names) => names.common_name.clone().unwrap(),
+            ClientCertIdentity::Client(names) => names.common_name.clone().unwrap(),
             other => format!("{other:?}"),
         });
         let token = request.metadata().get("authorization");
@@ -160,8 +160,8 @@ impl Operations for Node {
 /// A directory with the files of servers and clients.
 struct Pki {
     directory: TempDir,
-    servers: Ca,
-    clients: Ca,
+    servers: CertificateAuthority,
+    clients: CertificateAuthority,
 }
 
 impl Pki {
@@ -169,13 +169,16 @@ impl Pki {
         let now = SystemTime::now();
         let pki = Self {
             directory: tempfile::tempdir().unwrap(),
-            servers: Ca::create("servers", now).unwrap(),
-            clients: Ca::create("clients", now).unwrap(),
+            servers: CertificateAuthority::create("servers", now).unwrap(),
+            clients: CertificateAuthority::create("clients", now).unwrap(),
         };
         pki.write("servers.crt", &pki.servers.pair().certificate);
         pki.write("clients.crt", &pki.clients.pair().certificate);
         let names = ["localhost".to_owned()];
-        let server = pki.servers.issue("node1", &names, Purpose::Server, now).unwrap();
+        let server = pki
+            .servers
+            .issue("node1", &names, CertificatePurpose::Server, now)
+            .unwrap();
         pki.write("server.crt", &server.certificate);
         pki.write("server.key", &server.key);
         pki.issue("first");
@@ -198,7 +201,7 @@ impl Pki {
     fn issue(&self, name: &str) {
         let pair = self
             .clients
-            .issue(name, &[], Purpose::Client, SystemTime::now())
+            .issue(name, &[], CertificatePurpose::Client, SystemTime::now())
             .unwrap();
         self.write("client.crt", &pair.certificate);
         self.write("client.key", &pair.key);
@@ -214,22 +217,22 @@ impl Pki {
     /// Starts a node that requires TLS, and returns its port.
     async fn serve(&self, node: Node) -> u16 {
         node.expect("first");
-        let files = Files {
+        let files = TlsFiles {
             serving_cert: vec![self.path("server.crt")],
             serving_key: vec![self.path("server.key")],
             client_ca: Some(self.path("clients.crt")),
-            ..Files::default()
+            ..TlsFiles::default()
         };
-        let modes = Modes {
-            peers: Mode::Off,
-            clients: Mode::Require,
+        let modes = TlsModes {
+            peers: TlsMode::Off,
+            clients: TlsMode::Require,
         };
-        let security = Security::new(files, modes);
+        let security = TlsReloader::new(files, modes);
         security.load(None, None).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let listener = ConnectionLimiter::new(16).bound("tests", listener);
-        let listener = listener.secured(security, Audience::Clients);
+        let listener = listener.secured(security, PortAudience::Clients);
         let server = Server::builder().add_service(OperationsServer::new(node));
         tokio::spawn(server.serve_with_incoming(listener));
         port

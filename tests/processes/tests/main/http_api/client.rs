@@ -10,7 +10,7 @@ use processes::address::Address;
 use processes::cluster::Cluster;
 use processes::http;
 use processes::wait::PATIENCE;
-use raftlog_tls::{Client, Stream};
+use raftlog_tls::{MaybeTlsStream, TlsClient};
 use serde_json::Value;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -29,7 +29,7 @@ pub(crate) fn position(id: &str) -> String {
 #[derive(Clone)]
 pub(crate) struct Http {
     at: Address,
-    tls: Option<Client>,
+    tls: Option<TlsClient>,
     http2: Option<http2::SendRequest<Full<Bytes>>>,
 }
 
@@ -55,7 +55,7 @@ impl Http {
         Self { at, tls, http2 }
     }
 
-    pub(crate) fn with_tls(self, client: &Client) -> Self {
+    pub(crate) fn with_tls(self, client: &TlsClient) -> Self {
         let tls = Some(client.clone());
         Self { tls, ..self }
     }
@@ -71,12 +71,14 @@ impl Http {
         Self { http2, ..self }
     }
 
-    async fn connect(&self) -> TokioIo<Stream> {
+    async fn connect(&self) -> TokioIo<MaybeTlsStream> {
         let stream = TcpStream::connect(SocketAddr::from(self.at)).await.unwrap();
         stream.set_nodelay(true).unwrap();
         TokioIo::new(match &self.tls {
-            Some(client) => Stream::Right(Box::new(client.connect("127.0.0.1", stream).await.unwrap())),
-            None => Stream::Left(stream),
+            Some(client) => {
+                MaybeTlsStream::Right(Box::new(client.connect("127.0.0.1", stream).await.unwrap()))
+            }
+            None => MaybeTlsStream::Left(stream),
         })
     }
 

@@ -14,7 +14,7 @@ use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{GetLogStatusRequest, SubmitStreamHeader, SubmitStreamRequest, WatchRequest};
 use raftlog_proto::{error::reason_of, reason};
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use raftlog_tls::ca::VALIDITY;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -78,7 +78,7 @@ async fn expect_expiry<T>(mut stream: Streaming<T>, reason: &str) {
 }
 
 /// Sends bytes on a new connection, and returns all that arrives until the server closes it.
-async fn until_closed(at: Address, client: Client, sent: &[u8]) -> String {
+async fn until_closed(at: Address, client: TlsClient, sent: &[u8]) -> String {
     let stream = TcpStream::connect(SocketAddr::from(at)).await.unwrap();
     let mut stream = client.connect("127.0.0.1", stream).await.unwrap();
     stream.write_all(sent).await.unwrap();

@@ -30,7 +30,7 @@ use raftlog_proto::v1::{
     TransferLeadershipRequest, WatchRequest,
 };
 use raftlog_proto::{error::reason_of, reason};
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -59,7 +59,7 @@ async fn start(rules: &str) -> (Cluster, Certificates, TempDir) {
     (Cluster::start(options).await, certificates, directory)
 }
 
-async fn channel(at: Address, client: &Client) -> Channel {
+async fn channel(at: Address, client: &TlsClient) -> Channel {
     let url = format!("http://{at}");
     let connecting =
         DnsCache::of_process().connect(&url, Some(client.clone()), Duration::from_secs(5), |endpoint| {
@@ -68,7 +68,7 @@ async fn channel(at: Address, client: &Client) -> Channel {
     connecting.await.expect("a connection with TLS").channel
 }
 
-async fn submit(at: Address, client: &Client, session: &str, sequence: u64) -> Result<u64, Status> {
+async fn submit(at: Address, client: &TlsClient, session: &str, sequence: u64) -> Result<u64, Status> {
     let mut operations = OperationsClient::new(channel(at, client).await);
     let request = SubmitClientRequestRequest {
         operation: "paid".into(),

@@ -11,7 +11,7 @@ use raftlog_proto::v1::{
     SubmitStreamRequest,
 };
 use raftlog_proto::{error::reason_of, reason};
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
@@ -25,7 +25,7 @@ fn keyed() -> Request<AppendRequest> {
     }]))
 }
 
-async fn append(at: Address, client: &Client, request: Request<AppendRequest>) -> Result<u64, Status> {
+async fn append(at: Address, client: &TlsClient, request: Request<AppendRequest>) -> Result<u64, Status> {
     let response = OperationsClient::new(channel(at, client).await)
         .append(request)
         .await?;

@@ -8,7 +8,7 @@ use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options};
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 use std::fs;
@@ -83,7 +83,7 @@ fn operation() -> SubmitClientRequestRequest {
     }
 }
 
-async fn submit(at: Address, client: &Client, token: &str) -> Result<u64, Status> {
+async fn submit(at: Address, client: &TlsClient, token: &str) -> Result<u64, Status> {
     let mut operations = OperationsClient::new(channel(at, client).await);
     let answer = operations
         .submit_client_request(with_token(operation(), token))

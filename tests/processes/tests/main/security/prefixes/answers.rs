@@ -154,7 +154,7 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
 /// The refusal is the same for every operation of others.
 async fn one_operation_is_given_or_refused_alike(
     at: Address,
-    client: &raftlog_tls::Client,
+    client: &raftlog_tls::TlsClient,
     log: &[v1::LoggedOperation],
 ) {
     let http = Http::at(at).with_tls(client).with_http2().await;

@@ -14,7 +14,7 @@ use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{AppendRequest, SubmissionOutcome, WaitFor, WatchRequest, WatchResponse};
 use raftlog_proto::{error::reason_of, reason};
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::{Code, Status, Streaming};
@@ -54,7 +54,7 @@ async fn prepare(members: u32, rules: &str) -> (Cluster, Certificates, TempDir) 
 
 async fn append(
     at: Address,
-    client: &Client,
+    client: &TlsClient,
     request: AppendRequest,
 ) -> Result<Vec<SubmissionOutcome>, Status> {
     let mut operations = OperationsClient::new(channel(at, client).await);
@@ -62,14 +62,14 @@ async fn append(
 }
 
 /// Appends one operation, and returns its index.
-async fn append_one(at: Address, client: &Client, subject: &str) -> Result<u64, Status> {
+async fn append_one(at: Address, client: &TlsClient, subject: &str) -> Result<u64, Status> {
     let outcomes = append(at, client, request([submission(&[(subject, "paid")], &[])])).await?;
     Ok(outcomes[0].first_index)
 }
 
 async fn watch(
     at: Address,
-    client: &Client,
+    client: &TlsClient,
     prefix: &str,
     token: &str,
 ) -> Result<Streaming<WatchResponse>, Status> {

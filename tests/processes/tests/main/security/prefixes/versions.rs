@@ -8,7 +8,7 @@ use processes::wait::eventually;
 use processes::{binaries, process};
 use raftlog_proto::v1::TransferLeadershipRequest;
 use raftlog_proto::v1::cluster_client::ClusterClient;
-use raftlog_tls::Client;
+use raftlog_tls::TlsClient;
 use serde_json::Value;
 use tonic::Code;
 
@@ -25,7 +25,7 @@ rules:
 ";
 
 /// Of two members, the other leads if this one does not.
-async fn make_leader(cluster: &Cluster, node: u32, admin: &Client) {
+async fn make_leader(cluster: &Cluster, node: u32, admin: &TlsClient) {
     eventually("a transfer of the leadership", async || {
         if cluster.leader().await == node {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Text files as editors and shells save them, and as people join them.
+//! Normalizes text files that editors and shells have saved in various encodings, or that users have concatenated.
 
 use std::borrow::Cow;
 
