@@ -30,25 +30,25 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 
-use crate::settings::Destination;
+use crate::settings::OtlpDestination;
 
 /// No retry of a batch begins later. This leaves time for the longest `Retry-After` that the library waits for, 30 seconds.
 const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
-pub(crate) struct Collector {
-    to: Destination,
+pub(crate) struct OtlpCollectorClient {
+    to: OtlpDestination,
     tls: Arc<ClientConfig>,
-    attempts: Arc<Attempts>,
+    attempts: Arc<SpanExportAttempts>,
 }
 
-impl Collector {
-    pub(crate) fn new(to: Destination, failures: Counter) -> anyhow::Result<Self> {
+impl OtlpCollectorClient {
+    pub(crate) fn new(to: OtlpDestination, failures: Counter) -> anyhow::Result<Self> {
         Ok(Self {
             tls: tls(&to)?,
-            attempts: Arc::new(Attempts {
+            attempts: Arc::new(SpanExportAttempts {
                 failures,
                 timeout: to.timeout,
-                ..Attempts::default()
+                ..SpanExportAttempts::default()
             }),
             to,
         })
@@ -66,7 +66,7 @@ impl Collector {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        // Shared by the addresses of a name, so that one that does not answer leaves time for the others.
+        // Shared by the addresses of a name, so that an unresponsive address leaves time for the others.
         tcp.set_connect_timeout(Some(self.to.timeout));
         let connector = HttpsConnector::from((tcp, Arc::clone(&self.tls)));
         let attempts = Arc::clone(&self.attempts);
@@ -90,7 +90,7 @@ impl Collector {
                 .with_http()
                 .with_protocol(self.to.protocol)
                 .with_endpoint(self.to.url.to_string())
-                .with_http_client(Http {
+                .with_http_client(OtlpHttpClient {
                     client: HyperClient::new(connector, self.to.timeout, None),
                     headers: self.to.headers.clone(),
                     attempts,
@@ -139,7 +139,7 @@ impl Collector {
     }
 }
 
-impl fmt::Display for Collector {
+impl fmt::Display for OtlpCollectorClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_grpc = self.to.protocol == Protocol::Grpc;
         write!(f, "{} by {}", self.to.url, if is_grpc { "gRPC" } else { "HTTP" })
@@ -148,7 +148,7 @@ impl fmt::Display for Collector {
 
 /// Observes the requests of the one export that runs at a time.
 #[derive(Debug, Default)]
-struct Attempts {
+struct SpanExportAttempts {
     failures: Counter,
     timeout: Duration,
     /// Whether the export has made a request. Another one means that it failed.
@@ -157,7 +157,7 @@ struct Attempts {
     cause: Mutex<Option<String>>,
 }
 
-impl Attempts {
+impl SpanExportAttempts {
     fn begin(&self) {
         let is_retry = self.is_exporting.swap(true, Ordering::Relaxed);
         self.failures.inc_by(is_retry.into());
@@ -185,15 +185,15 @@ impl Attempts {
 }
 
 #[derive(Debug)]
-struct Http {
+struct OtlpHttpClient {
     client: HyperClient<HttpsConnector<HttpConnector>>,
     /// The library would percent-decode them a second time.
     headers: HeaderMap,
-    attempts: Arc<Attempts>,
+    attempts: Arc<SpanExportAttempts>,
 }
 
 #[async_trait]
-impl HttpClient for Http {
+impl HttpClient for OtlpHttpClient {
     async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         self.attempts.begin();
         request.headers_mut().extend(self.headers.clone());
@@ -203,7 +203,7 @@ impl HttpClient for Http {
 }
 
 /// The TLS settings for the collector. For `http://`, no file is read, and nothing is trusted.
-fn tls(to: &Destination) -> anyhow::Result<Arc<ClientConfig>> {
+fn tls(to: &OtlpDestination) -> anyhow::Result<Arc<ClientConfig>> {
     let has_tls = to.url.scheme_str() == Some("https");
     let authorities = match &to.ca_file {
         _ if !has_tls => Vec::new(),

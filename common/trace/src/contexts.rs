@@ -19,27 +19,27 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 pub type Position = (u64, u64);
 
 /// Consecutive operations of a request.
-struct Traced {
+struct TracedOperationRange {
     first: Position,
     last: Position,
     context: TraceContext,
 }
 
 #[derive(Default)]
-pub(crate) struct Contexts {
+pub(crate) struct TraceContextCache {
     /// Ordered by position.
-    all: Mutex<VecDeque<Traced>>,
-    metrics: Metrics,
+    all: Mutex<VecDeque<TracedOperationRange>>,
+    metrics: TraceContextMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct TraceContextMetrics {
         /// Trace contexts of recent submissions in memory
         count: Gauge = "raftlog_trace_contexts",
     }
 }
 
-impl Contexts {
+impl TraceContextCache {
     pub(crate) fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
     }
@@ -48,7 +48,7 @@ impl Contexts {
         let mut all = self.all();
         let last = (first.0, last_index);
         if let Err(at) = all.binary_search_by_key(&last, |traced| traced.last) {
-            all.insert(at, Traced { first, last, context });
+            all.insert(at, TracedOperationRange { first, last, context });
             if all.len() > CONTEXTS_MAX {
                 all.pop_front();
             } else {
@@ -87,7 +87,7 @@ impl Contexts {
         traces
     }
 
-    fn all(&self) -> MutexGuard<'_, VecDeque<Traced>> {
+    fn all(&self) -> MutexGuard<'_, VecDeque<TracedOperationRange>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn operations_do_not_inherit_contexts_of_neighbors_or_replaced_operations() {
-        let contexts = Contexts::default();
+        let contexts = TraceContextCache::default();
         contexts.insert((2, 6), 6, context(2));
         contexts.insert((1, 3), 6, context(1));
         contexts.insert((1, 3), 6, context(1));
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn memory_and_messages_are_bounded() {
-        let contexts = Contexts::default();
+        let contexts = TraceContextCache::default();
         let last = CONTEXTS_MAX as u64 + 1;
         (1..=last).for_each(|index| contexts.insert((1, index), index, context(index)));
         assert_eq!(usize::try_from(contexts.metrics.count.get()), Ok(CONTEXTS_MAX));

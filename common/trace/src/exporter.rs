@@ -10,10 +10,10 @@ use raftlog_text::one_line;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber as _;
 
-use crate::collector::Collector;
+use crate::collector::OtlpCollectorClient;
 use crate::queue::SpanQueue;
-use crate::rejections::{Rejection, Rejections};
-use crate::settings::Export;
+use crate::rejections::{SpanRejection, SpanRejectionSubscriber};
+use crate::settings::SpanExportConfig;
 
 /// With waits that double from 100 ms, these retries outlast a restart of the collector of about 20 seconds.
 const RETRIES_MAX: usize = 9;
@@ -22,9 +22,9 @@ const RETRY_WAIT_MAX: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_mins(5);
 const REASON_CHARS_MAX: usize = 500;
 
-pub(crate) struct Exporter {
+pub(crate) struct SpanExportTask {
     queue: Arc<SpanQueue>,
-    collector: Collector,
+    collector: OtlpCollectorClient,
     /// `None` before the first export, and after a failure.
     otlp: Option<SpanExporter>,
     resource: Resource,
@@ -35,10 +35,14 @@ pub(crate) struct Exporter {
     warned_at: Option<Instant>,
 }
 
-impl Exporter {
-    pub(crate) fn new(export: Export, queue: Arc<SpanQueue>, warn: fn(&str)) -> anyhow::Result<Self> {
+impl SpanExportTask {
+    pub(crate) fn new(
+        export: SpanExportConfig,
+        queue: Arc<SpanQueue>,
+        warn: fn(&str),
+    ) -> anyhow::Result<Self> {
         Ok(Self {
-            collector: Collector::new(export.destination, queue.metrics.failures.clone())?,
+            collector: OtlpCollectorClient::new(export.destination, queue.metrics.failures.clone())?,
             queue,
             otlp: None,
             resource: export.resource,
@@ -54,7 +58,7 @@ impl Exporter {
         let retries = RetryPolicy::recommended()
             .with_max_retries(RETRIES_MAX)
             .with_max_delay(RETRY_WAIT_MAX);
-        let rejections = Arc::new(Rejections::default());
+        let rejections = Arc::new(SpanRejectionSubscriber::default());
         let run = async {
             loop {
                 let _ = tokio::time::timeout(self.delay, self.queue.due.notified()).await;
@@ -71,7 +75,7 @@ impl Exporter {
     }
 
     /// Returns whether there were any spans.
-    async fn export_batch(&mut self, retries: &RetryPolicy, rejections: &Rejections) -> bool {
+    async fn export_batch(&mut self, retries: &RetryPolicy, rejections: &SpanRejectionSubscriber) -> bool {
         let spans = self.queue.take();
         let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
         if count == 0 {
@@ -81,7 +85,7 @@ impl Exporter {
             Ok(()) => rejections.take(),
             Err(why) => {
                 self.collector.reload_certificates();
-                Rejection {
+                SpanRejection {
                     spans: count,
                     why: format!("{why:#}"),
                 }

@@ -27,11 +27,11 @@ pub(crate) struct SpanQueue {
     /// Notified when the exporter should not wait for more spans.
     pub(crate) due: Notify,
     is_stopping: AtomicBool,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: SpanQueueMetrics,
 }
 
 raftlog_metrics::declare! {
-    pub(crate) struct Metrics {
+    pub(crate) struct SpanQueueMetrics {
         /// Spans that wait for their export
         pub(crate) queued: Gauge = "raftlog_trace_spans_queued",
         /// Spans that the collector has accepted
@@ -102,15 +102,15 @@ impl SpanQueue {
 }
 
 /// Receives the ended spans from the SDK. The provider lives as long as the process, so nothing flushes it or shuts it down.
-pub(crate) struct Enqueue(pub(crate) Arc<SpanQueue>);
+pub(crate) struct QueueingSpanProcessor(pub(crate) Arc<SpanQueue>);
 
-impl fmt::Debug for Enqueue {
+impl fmt::Debug for QueueingSpanProcessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Enqueue")
     }
 }
 
-impl SpanProcessor for Enqueue {
+impl SpanProcessor for QueueingSpanProcessor {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, mut span: SpanData) {

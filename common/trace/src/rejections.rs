@@ -1,6 +1,7 @@
 //! Spans that a collector rejects in a request that succeeds ("partial success"). The library reports them only as an event of `tracing`.
 //!
-//! While this subscriber is the default, it also keeps the other events of the library out of the log. They quote what collectors answer.
+//! While this subscriber is the default, it also keeps the other events of the library out of the log. They quote the responses of
+//! collectors.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -13,12 +14,12 @@ use tracing::{Event, Metadata, Subscriber};
 const COUNT_FIELD: &str = "rejected_spans";
 
 #[derive(Default)]
-pub(crate) struct Rejection {
+pub(crate) struct SpanRejection {
     pub(crate) spans: u64,
     pub(crate) why: String,
 }
 
-impl Visit for Rejection {
+impl Visit for SpanRejection {
     fn record_i64(&mut self, field: &Field, value: i64) {
         if field.name() == COUNT_FIELD {
             self.spans = u64::try_from(value).unwrap_or(0);
@@ -35,15 +36,15 @@ impl Visit for Rejection {
 }
 
 #[derive(Default)]
-pub(crate) struct Rejections(Mutex<Rejection>);
+pub(crate) struct SpanRejectionSubscriber(Mutex<SpanRejection>);
 
-impl Rejections {
-    pub(crate) fn take(&self) -> Rejection {
+impl SpanRejectionSubscriber {
+    pub(crate) fn take(&self) -> SpanRejection {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Subscriber for Rejections {
+impl Subscriber for SpanRejectionSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.is_event() && metadata.fields().field(COUNT_FIELD).is_some()
     }

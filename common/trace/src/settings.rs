@@ -52,21 +52,21 @@ pub struct Service {
     pub warn: fn(&str),
 }
 
-pub(crate) struct Settings {
+pub(crate) struct TracingConfig {
     pub(crate) sampler: Sampler,
     pub(crate) queued_spans_max: usize,
-    pub(crate) export: Export,
+    pub(crate) export: SpanExportConfig,
 }
 
-pub(crate) struct Export {
-    pub(crate) destination: Destination,
+pub(crate) struct SpanExportConfig {
+    pub(crate) destination: OtlpDestination,
     pub(crate) resource: Resource,
     /// Maximum time that a span waits for others.
     pub(crate) delay: Duration,
 }
 
 /// How to reach the collector.
-pub(crate) struct Destination {
+pub(crate) struct OtlpDestination {
     pub(crate) url: Uri,
     pub(crate) protocol: Protocol,
     pub(crate) headers: HeaderMap,
@@ -76,14 +76,14 @@ pub(crate) struct Destination {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
-impl Settings {
+impl TracingConfig {
     /// `None` if tracing is off. `flag` has precedence over the endpoint in the variables.
     pub(crate) fn read(
         service: Service,
         flag: Option<&OtlpEndpoint>,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> anyhow::Result<Option<Self>> {
-        let variables = Variables(variable);
+        let variables = OtelEnvVars(variable);
         let lower = |name| variables.get(name).map(|value| value.to_ascii_lowercase());
         if lower("OTEL_SDK_DISABLED").is_some_and(|value| value == "true")
             || lower("OTEL_TRACES_EXPORTER").is_some_and(|names| !names.contains("otlp"))
@@ -97,7 +97,7 @@ impl Settings {
         Ok(Some(Self {
             sampler: variables.sampler(service.warn)?,
             queued_spans_max: usize::try_from(queued_spans_max).unwrap_or(usize::MAX),
-            export: Export {
+            export: SpanExportConfig {
                 destination,
                 resource: variables.resource(service)?,
                 delay: Duration::from_millis(variables.number("OTEL_BSP_SCHEDULE_DELAY", 500)?.into()),
@@ -107,9 +107,9 @@ impl Settings {
 }
 
 /// Errors do not repeat values, which may be secret.
-struct Variables<'a>(&'a dyn Fn(&str) -> Option<String>);
+struct OtelEnvVars<'a>(&'a dyn Fn(&str) -> Option<String>);
 
-impl Variables<'_> {
+impl OtelEnvVars<'_> {
     /// An empty variable counts as not set.
     fn get(&self, name: &str) -> Option<String> {
         Some(self.0(name)?.trim().to_owned()).filter(|value| !value.is_empty())
@@ -144,7 +144,7 @@ impl Variables<'_> {
         Ok(pairs)
     }
 
-    fn destination(&self, flag: Option<&OtlpEndpoint>) -> anyhow::Result<Option<Destination>> {
+    fn destination(&self, flag: Option<&OtlpEndpoint>) -> anyhow::Result<Option<OtlpDestination>> {
         let name = self.name_of("ENDPOINT");
         let parse = |text: String| text.parse().map_err(|why| anyhow!("{name} is invalid: {why}"));
         let OtlpEndpoint(mut url) = match (flag, self.get(&name)) {
@@ -167,7 +167,7 @@ impl Variables<'_> {
             OtlpEndpoint(url) = parse(format!("{}{HTTP_PATH}", url.to_string().trim_end_matches('/')))?;
         }
         let file = |setting| self.get(&self.name_of(setting)).map(PathBuf::from);
-        Ok(Some(Destination {
+        Ok(Some(OtlpDestination {
             url,
             protocol,
             headers: self.headers()?,

@@ -25,9 +25,9 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::exporter::Exporter;
+use crate::exporter::SpanExportTask;
 use crate::otlp::{ExportTracePartialSuccess, ExportTraceServiceResponse};
-use crate::settings::Settings;
+use crate::settings::TracingConfig;
 use crate::tracer::Tracer;
 use crate::{Service, TraceContext};
 
@@ -43,13 +43,13 @@ fn warn(line: &str) {
 }
 
 /// `variables` are separated by spaces, and have no prefix.
-pub(crate) fn read(flag: &str, variables: &str) -> anyhow::Result<Option<Settings>> {
+pub(crate) fn read(flag: &str, variables: &str) -> anyhow::Result<Option<TracingConfig>> {
     let service = Service {
         name: "test",
         node: None,
         warn,
     };
-    Settings::read(service, flag.parse().ok().as_ref(), &|name| {
+    TracingConfig::read(service, flag.parse().ok().as_ref(), &|name| {
         let start = format!("{}=", name.replace("OTEL_", "").replace("EXPORTER_OTLP_", ""));
         variables
             .split(' ')
@@ -98,29 +98,29 @@ impl CollectorReply {
     }
 }
 
-type Requests = Arc<Mutex<Vec<(Instant, HeaderMap, Bytes)>>>;
+type RecordedOtlpRequests = Arc<Mutex<Vec<(Instant, HeaderMap, Bytes)>>>;
 
-/// Gives these answers, and then accepts everything. Returns its URL.
-async fn collector(answers: &[CollectorReply], tls: Option<TlsAcceptor>) -> (String, Requests) {
+/// Starts a mock collector that gives these responses, and then accepts everything. Returns its URL.
+async fn collector(responses: &[CollectorReply], tls: Option<TlsAcceptor>) -> (String, RecordedOtlpRequests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-    let requests = Requests::default();
-    let answers = Arc::<[_]>::from(answers);
+    let requests = RecordedOtlpRequests::default();
+    let responses = Arc::<[_]>::from(responses);
     let seen = Arc::clone(&requests);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let seen = Arc::clone(&seen);
-        let answers = Arc::clone(&answers);
+        let responses = Arc::clone(&responses);
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
             let mut seen = seen.lock().unwrap();
-            let answer = answers
+            let response = responses
                 .get(seen.len())
                 .copied()
                 .unwrap_or(CollectorReply::Accept(0));
             seen.push((Instant::now(), head.headers, body));
-            Ok::<_, Infallible>(answer.to_response(head.uri.path() != "/v1/traces"))
+            Ok::<_, Infallible>(response.to_response(head.uri.path() != "/v1/traces"))
         }
     });
     tokio::spawn(async move {
@@ -148,7 +148,7 @@ async fn export(url: &str, variables: &str, is_exiting: bool) -> ([u64; 3], Stri
         .unwrap()
         .unwrap();
     let Tracer { sdk, queue, .. } = Tracer::new(settings.sampler, settings.queued_spans_max);
-    let exporter = Exporter::new(settings.export, Arc::clone(&queue), warn).unwrap();
+    let exporter = SpanExportTask::new(settings.export, Arc::clone(&queue), warn).unwrap();
     (0..3).for_each(|_| drop(sdk.start("order")));
     let metrics = &queue.metrics;
     let stop = async {
@@ -190,7 +190,7 @@ async fn spans_outlast_an_outage_of_seconds() {
 #[tokio::test]
 async fn losses_are_counted_and_reported_without_secrets() {
     for protocol in PROTOCOLS {
-        for (answer, is_exiting, expected, words) in [
+        for (response, is_exiting, expected, words) in [
             (
                 CollectorReply::Accept(2),
                 false,
@@ -205,7 +205,7 @@ async fn losses_are_counted_and_reported_without_secrets() {
                 "check the collector",
             ),
         ] {
-            let (url, requests) = collector(&[answer], None).await;
+            let (url, requests) = collector(&[response], None).await;
             let variables = format!("PROTOCOL={protocol} HEADERS=authorization=%2541%20{SECRET}");
             let (counts, warning) = export(&url, &variables, is_exiting).await;
             assert_eq!(counts, expected, "{protocol}: {warning}");

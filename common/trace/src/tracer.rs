@@ -8,10 +8,10 @@ use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
 use prometheus_client::registry::Registry;
 
-use crate::contexts::Contexts;
-use crate::exporter::Exporter;
-use crate::queue::{Enqueue, SpanQueue};
-use crate::settings::{OtlpEndpoint, Service, Settings};
+use crate::contexts::TraceContextCache;
+use crate::exporter::SpanExportTask;
+use crate::queue::{QueueingSpanProcessor, SpanQueue};
+use crate::settings::{OtlpEndpoint, Service, TracingConfig};
 
 /// Maximum time that an exiting process waits for the export of its last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ static TRACER: OnceLock<Tracer> = OnceLock::new();
 pub(crate) struct Tracer {
     pub(crate) sdk: SdkTracer,
     pub(crate) queue: Arc<SpanQueue>,
-    pub(crate) contexts: Contexts,
+    pub(crate) contexts: TraceContextCache,
 }
 
 impl Tracer {
@@ -31,13 +31,13 @@ impl Tracer {
         let provider = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || {
             SdkTracerProvider::builder()
                 .with_sampler(sampler)
-                .with_span_processor(Enqueue(Arc::clone(&queue)))
+                .with_span_processor(QueueingSpanProcessor(Arc::clone(&queue)))
                 .build()
         });
         Self {
             sdk: provider.tracer("raftlog"),
             queue,
-            contexts: Contexts::default(),
+            contexts: TraceContextCache::default(),
         }
     }
 }
@@ -60,11 +60,11 @@ pub fn start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Option<Tracin
 }
 
 fn try_start(service: Service, endpoint: Option<&OtlpEndpoint>) -> anyhow::Result<Option<Tracing>> {
-    let Some(settings) = Settings::read(service, endpoint, &|name| std::env::var(name).ok())? else {
+    let Some(settings) = TracingConfig::read(service, endpoint, &|name| std::env::var(name).ok())? else {
         return Ok(None);
     };
     let tracer = Tracer::new(settings.sampler, settings.queued_spans_max);
-    let exporter = Exporter::new(settings.export, Arc::clone(&tracer.queue), service.warn)?;
+    let exporter = SpanExportTask::new(settings.export, Arc::clone(&tracer.queue), service.warn)?;
     let no_thread = |error| anyhow!("cannot start a thread: {error}; see ulimit -u");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
