@@ -13,7 +13,8 @@ use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
 use raftlog_history::{LogConfig, OperationRecord, Retention};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
-    Config, Effect, Event, FetchId, LogOperation, ReadIndexId, Replicator, ReplicatorStreamId, ToReplicator,
+    FetchId, LogOperation, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorStreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
 use raftlog_storage::identity::Identity;
@@ -57,7 +58,7 @@ pub mod kind {
 const VOLUME_BYTES: u64 = 64 << 20;
 
 struct Rig {
-    core: Replicator,
+    core: ReplicatorCore,
     disk: MemoryDisk,
     disk_queue: VecDeque<(OpId, Op)>,
     executing: VecDeque<Vec<LogOperation>>,
@@ -73,7 +74,7 @@ pub fn replicator(data: &[u8]) {
 }
 
 /// Returns the replicator, unless it has stopped.
-pub(crate) fn run(data: &[u8]) -> Option<Replicator> {
+pub(crate) fn run(data: &[u8]) -> Option<ReplicatorCore> {
     let disk = MemoryDisk::new(VOLUME_BYTES);
     let mut rig = Rig::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
     for chunk in chunks(data) {
@@ -117,8 +118,8 @@ fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn config(execute_on: ExecuteOn) -> Config {
-    Config {
+fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
+    ReplicatorCoreConfig {
         log: LogConfig {
             segment_bytes: Some(2 << 20),
             retention: Retention {
@@ -132,14 +133,14 @@ fn config(execute_on: ExecuteOn) -> Config {
             execute_on,
             ..ExecutionConfig::new(1)
         },
-        ..Config::new(1)
+        ..ReplicatorCoreConfig::new(1)
     }
 }
 
 impl Rig {
     fn open(mut disk: MemoryDisk, execute_on: ExecuteOn) -> Result<Self, String> {
         let mut random = ChaCha8Rng::seed_from_u64(1);
-        let core = Replicator::open(config(execute_on), &mut disk, &mut random)
+        let core = ReplicatorCore::open(config(execute_on), &mut disk, &mut random)
             .map_err(|error| error.to_string())?;
         Ok(Self {
             core,
@@ -152,7 +153,7 @@ impl Rig {
         })
     }
 
-    fn event(&mut self, chunk: &Chunk) -> Option<Event> {
+    fn event(&mut self, chunk: &Chunk) -> Option<ReplicatorCoreEvent> {
         let stream = ReplicatorStreamId(self.streams.saturating_sub(u64::from(chunk.kind >> 7)));
         let mut bytes = chunk.bytes.clone();
         self.next_id += 1;
@@ -166,15 +167,15 @@ impl Rig {
             kind::FOLLOWS_WITH_ATTRIBUTES => {
                 self.follows(stream, Some(Attributes::decode(&mut bytes).ok()?), bytes)
             }
-            kind::CLOSED => Some(Event::NodeClosed { stream }),
-            kind::WAKE => Some(Event::Wake),
+            kind::CLOSED => Some(ReplicatorCoreEvent::NodeClosed { stream }),
+            kind::WAKE => Some(ReplicatorCoreEvent::Wake),
             kind::FETCH => {
                 let at = |place: usize| u64::from(bytes.get(place).copied().unwrap_or_default());
                 let from = at(0).max(1);
                 let to = at(1);
                 let bytes_max = usize::try_from(at(2)).unwrap_or_default();
                 let id = FetchId(self.next_id);
-                Some(Event::Fetch {
+                Some(ReplicatorCoreEvent::Fetch {
                     id,
                     from: OperationIndex(from),
                     to: OperationIndex(to),
@@ -184,9 +185,9 @@ impl Rig {
             kind::TICK => {
                 let at = |place: usize| u64::from(bytes.get(place).copied().unwrap_or_default());
                 let unix_millis = (at(0) << 8 | at(1)) * 1_000;
-                Some(Event::Tick { unix_millis })
+                Some(ReplicatorCoreEvent::Tick { unix_millis })
             }
-            kind::READ_INDEX => Some(Event::ReadIndex {
+            kind::READ_INDEX => Some(ReplicatorCoreEvent::ReadIndex {
                 id: ReadIndexId(self.next_id),
             }),
             _ => None,
@@ -198,7 +199,7 @@ impl Rig {
         stream: ReplicatorStreamId,
         attributes: Option<Attributes>,
         data: Bytes,
-    ) -> Option<Event> {
+    ) -> Option<ReplicatorCoreEvent> {
         if data.is_empty() {
             return None;
         }
@@ -220,7 +221,7 @@ impl Rig {
             operations: vec![operation],
             commit: index,
         };
-        Some(Event::Received { stream, message })
+        Some(ReplicatorCoreEvent::Received { stream, message })
     }
 
     /// Carries out the effects of the core; without `all`, disk and executor do nothing. Returns whether the
@@ -231,10 +232,14 @@ impl Rig {
             let nothing = effects.is_empty();
             for effect in effects {
                 match effect {
-                    Effect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                    Effect::Executor(Order::Execute(run)) => self.executing.push_back(run.operations),
-                    Effect::Executor(Order::Revoke) => self.taken_back = true,
-                    Effect::Fatal(_) | Effect::Quarantine { .. } | Effect::Stopped => return false,
+                    ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
+                    ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
+                        self.executing.push_back(run.operations)
+                    }
+                    ReplicatorCoreEffect::Executor(Order::Revoke) => self.taken_back = true,
+                    ReplicatorCoreEffect::Fatal(_)
+                    | ReplicatorCoreEffect::Quarantine { .. }
+                    | ReplicatorCoreEffect::Stopped => return false,
                     _ => {}
                 }
             }
@@ -243,13 +248,16 @@ impl Rig {
             }
             if let Some((id, op)) = self.disk_queue.pop_front() {
                 let result = self.disk.execute(&op);
-                self.core.handle(Event::Disk(id, result));
+                self.core.handle(ReplicatorCoreEvent::Disk(id, result));
             } else if std::mem::take(&mut self.taken_back) {
                 self.executing.clear();
-                self.core.handle(Event::Executor(ExecutorEvent::Released));
+                self.core
+                    .handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Released));
             } else if let Some(last) = self.executing.pop_front().and_then(|run| run.last().cloned()) {
                 self.core
-                    .handle(Event::Executor(ExecutorEvent::Executed { through: last.index }));
+                    .handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Executed {
+                        through: last.index,
+                    }));
             } else if nothing {
                 return true;
             }

@@ -6,7 +6,7 @@ use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, ToReplicator};
-use raftlog_replicator::core::{Replicator, ReplicatorStreamId};
+use raftlog_replicator::core::{ReplicatorCore, ReplicatorStreamId};
 use raftlog_time::MonotonicTime;
 
 use crate::clock::Clock;
@@ -24,7 +24,7 @@ pub(crate) struct Pod {
     /// Number of starts of the replicator.
     pub(crate) replicator_life: u64,
     pub(crate) node: Option<NodeProcess>,
-    pub(crate) replicator: Option<Replicator>,
+    pub(crate) replicator: Option<ReplicatorCore>,
     pub(crate) node_disk: QueuedDisk,
     pub(crate) replicator_disk: QueuedDisk,
     pub(crate) stream: Stream,

@@ -4,24 +4,24 @@ use raftlog_executors::ExecutionConfig;
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::NodeNumber;
 
-/// Settings of a [`Replicator`](super::Replicator).
+/// Settings of a [`ReplicatorCore`](super::ReplicatorCore).
 #[derive(Debug, Clone)]
-pub struct Config {
-    /// Those of the log. Any other node than its node is refused.
+pub struct ReplicatorCoreConfig {
+    /// The settings of the log. They name the only node that is accepted.
     pub log: LogConfig,
-    /// Those of execution.
+    /// The settings of execution.
     pub execution: ExecutionConfig,
     /// With a log that retains all operations, a new state machine starts from the newest snapshot instead of the first operation.
     pub starts_from_snapshot: bool,
     /// The TCP port at which clients reach this replicator; 0 if there is none.
     pub client_port: u16,
-    /// Maximum number of simultaneous requests that read operations from disk. Further requests are refused.
+    /// Maximum number of simultaneous requests that read operations from disk. Further requests are rejected.
     pub fetches_max: usize,
-    /// Maximum number of reads that wait for their read index. Further reads are refused.
+    /// Maximum number of reads that wait for their read index. Further reads are rejected.
     pub read_indexes_max: usize,
 }
 
-impl Config {
+impl ReplicatorCoreConfig {
     /// The defaults for the replicator of `node`.
     pub fn new(node: NodeNumber) -> Self {
         Self {

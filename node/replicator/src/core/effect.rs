@@ -18,14 +18,14 @@ use super::event::{FetchId, ReadIndexId};
 
 /// An action for the driver, which carries out effects one after the other, in order.
 #[derive(Debug)]
-pub enum Effect {
-    /// Execute this operation on the disk. [`Event::Disk`](super::Event::Disk) returns the result. Operations
+pub enum ReplicatorCoreEffect {
+    /// Execute this operation on the disk. [`ReplicatorCoreEvent::Disk`](super::ReplicatorCoreEvent::Disk) returns the result. Operations
     /// reach the disk in this order.
     Disk(OpId, Op),
-    /// Run this, preferably on another thread. [`Event::Compressed`](super::Event::Compressed) returns the result. Only one is pending at a
+    /// Run this, preferably on another thread. [`ReplicatorCoreEvent::Compressed`](super::ReplicatorCoreEvent::Compressed) returns the result. Only one is pending at a
     /// time.
     Compress(Compression),
-    /// Carry this out, and return the result as [`Event::Searched`](super::Event::Searched).
+    /// Carry this out, and return the result as [`ReplicatorCoreEvent::Searched`](super::ReplicatorCoreEvent::Searched).
     Search(raftlog_history::Search),
     /// Send the position to the node, before anything else on the stream.
     Position(ReplicatorStreamId, ReplicatorPosition),
@@ -36,27 +36,27 @@ pub enum Effect {
     /// Send the node the outputs that it requested.
     Outputs(ReplicatorStreamId, OutputBatch),
     /// Send the node the snapshot that it requested. Only the latest snapshot matters.
-    Snapshot(ReplicatorStreamId, Snapshot),
-    /// Ask the node for a read index.
-    AskReadIndex(ReplicatorStreamId, ReadIndexId),
+    Snapshot(ReplicatorStreamId, OutgoingExecutorSnapshot),
+    /// Request a read index from the node.
+    RequestReadIndex(ReplicatorStreamId, ReadIndexId),
     /// End the stream.
-    Close(ReplicatorStreamId, Refusal),
+    Close(ReplicatorStreamId, NodeStreamRejection),
     /// Pass this on to the executor.
     Executor(Order),
-    /// Pass a query to the executor, and its answer to the node.
+    /// Pass a query to the executor, and its response to the node.
     Query {
         /// The stream that the query came on.
         stream: ReplicatorStreamId,
         /// The node's ID for the query.
         id: u64,
-        /// The last executed operation. The answer must come from this state or a later state.
+        /// The last executed operation. The response must come from this state or a later state.
         executed: OperationPosition,
         /// The query, which only the executor interprets.
         query: Bytes,
     },
-    /// A log line about the progress of operations. It precedes the [`Order::Execute`] that results from it.
-    Story(Story),
-    /// The answer to [`Event::Fetch`](super::Event::Fetch).
+    /// A log line about the progress of operations. It precedes the [`ExecutorRequest::Execute`] that results from it.
+    Trace(ReplicatorTraceLine),
+    /// The response to [`ReplicatorCoreEvent::Fetch`](super::ReplicatorCoreEvent::Fetch).
     Fetched {
         /// The request's ID.
         id: FetchId,
@@ -65,13 +65,13 @@ pub enum Effect {
         /// The commit index.
         commit: OperationIndex,
     },
-    /// The answer to [`Event::ReadIndex`](super::Event::ReadIndex). Every operation that the cluster
+    /// The response to [`ReplicatorCoreEvent::ReadIndex`](super::ReplicatorCoreEvent::ReadIndex). Every operation that the cluster
     /// acknowledged before the request is at or below this index, and committed here.
     ReadIndexReady(ReadIndexId, Result<OperationIndex, ReadIndexError>),
-    /// Send [`Event::Wake`](super::Event::Wake) after this delay. Only one delay is pending at a time.
+    /// Send [`ReplicatorCoreEvent::Wake`](super::ReplicatorCoreEvent::Wake) after this delay. Only one delay is pending at a time.
     WakeIn(Duration),
     /// Print this line in the log.
-    Notice(Notice),
+    Notice(ReplicatorNotice),
     /// Print this reason and exit: the replicator must not continue. No effect follows.
     Fatal(String),
     /// Mark the data directory for quarantine at the next start, print the reason and exit: the cluster was
@@ -84,37 +84,39 @@ pub enum Effect {
         /// The next start keeps the history up to here. Without it, the replicator starts empty.
         fork: Option<Fork>,
     },
-    /// The shutdown that [`Event::Stop`](super::Event::Stop) requested is complete.
+    /// The shutdown that [`ReplicatorCoreEvent::Stop`](super::ReplicatorCoreEvent::Stop) requested is complete.
     Stopped,
 }
 
-impl From<LogEffect> for Effect {
+impl From<LogEffect> for ReplicatorCoreEffect {
     fn from(effect: LogEffect) -> Self {
         match effect {
             LogEffect::Disk(id, op) => Self::Disk(id, op),
             LogEffect::Compress(compression) => Self::Compress(compression),
             LogEffect::Search(search) => Self::Search(search),
             LogEffect::WakeIn(delay) => Self::WakeIn(delay),
-            LogEffect::Committed { commit, total } => Self::Story(Story::Committed { commit, total }),
-            LogEffect::Notice(notice) => Self::Notice(Notice::Log(notice)),
+            LogEffect::Committed { commit, total } => {
+                Self::Trace(ReplicatorTraceLine::Committed { commit, total })
+            }
+            LogEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Log(notice)),
         }
     }
 }
 
-impl From<ExecutionEffect> for Effect {
+impl From<ExecutionEffect> for ReplicatorCoreEffect {
     fn from(effect: ExecutionEffect) -> Self {
         match effect {
             ExecutionEffect::Disk(id, op) => Self::Disk(id, op),
             ExecutionEffect::Parking(stream, report) => Self::Parking(stream, report),
             ExecutionEffect::Order(order) => Self::Executor(order),
-            ExecutionEffect::Notice(notice) => Self::Notice(Notice::Execution(notice)),
+            ExecutionEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Execution(notice)),
         }
     }
 }
 
 /// Log lines that show the progress of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Story {
+pub enum ReplicatorTraceLine {
     /// The node sent a batch of operations.
     Replicated {
         /// The node that sent it.
@@ -131,7 +133,7 @@ pub enum Story {
 
 /// Why the replicator ended a node's stream. These texts are released log lines, so they keep their words.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum NodeStreamRejection {
     /// The node and the data directory belong to different clusters.
     #[error(
         "node {node} belongs to cluster {theirs}, this replicator's data folder to cluster {ours}: give the node its own \
@@ -153,7 +155,7 @@ pub enum Refusal {
          committed up to index {commit}; it may be the only copy of operations that the recovery left out; if you can lose them, move its \
          data folder away, so that the replicator receives and executes the cluster's operations"
     )]
-    OtherPast {
+    DivergedHistory {
         /// The node's number.
         node: NodeNumber,
         /// Its cluster.
@@ -203,7 +205,7 @@ pub enum Refusal {
 
 /// The snapshot that a node requested by [`ToReplicator::TakeSnapshot`](super::ToReplicator::TakeSnapshot).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct OutgoingExecutorSnapshot {
     /// The node's ID for the request.
     pub id: u64,
     /// The last operation in the snapshot.
@@ -225,7 +227,7 @@ pub enum ReadIndexError {
 
 /// Events that are printed in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
+pub enum ReplicatorNotice {
     /// A node's stream was accepted, and the node and the replicator are paired.
     Paired {
         /// The node's number.
@@ -260,11 +262,11 @@ pub enum Notice {
     Log(LogNotice),
     /// An event of execution.
     Execution(ExecutionNotice),
-    /// A node's stream was refused.
-    Refused(Refusal),
+    /// A node's stream was rejected.
+    Rejected(NodeStreamRejection),
 }
 
-impl fmt::Display for Notice {
+impl fmt::Display for ReplicatorNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Paired {
@@ -303,7 +305,7 @@ impl fmt::Display for Notice {
             ),
             Self::Log(notice) => notice.fmt(f),
             Self::Execution(notice) => notice.fmt(f),
-            Self::Refused(refusal) => write!(f, "Refused a ReplicateLog stream: {refusal}"),
+            Self::Rejected(rejection) => write!(f, "Refused a ReplicateLog stream: {rejection}"),
         }
     }
 }

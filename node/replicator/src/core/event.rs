@@ -9,17 +9,17 @@ use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToRep
 use raftlog_storage::{DiskError, OpId, Outcome};
 use raftlog_time::UnixMicros;
 
-/// Identifies a request for operations ([`Event::Fetch`]). The driver chooses it and never reuses it.
+/// Identifies a request for operations ([`ReplicatorCoreEvent::Fetch`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FetchId(pub u64);
 
-/// Identifies a request for a read index ([`Event::ReadIndex`]). The driver chooses it and never reuses it.
+/// Identifies a request for a read index ([`ReplicatorCoreEvent::ReadIndex`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadIndexId(pub u64);
 
 /// An event that the core handles.
 #[derive(Debug)]
-pub enum Event {
+pub enum ReplicatorCoreEvent {
     /// A node opened a stream. It replaces the stream before it.
     NodeOpened {
         /// The new stream.
@@ -39,11 +39,11 @@ pub enum Event {
         /// The stream.
         stream: ReplicatorStreamId,
     },
-    /// The result of an [`Effect::Disk`](super::Effect::Disk).
+    /// The result of an [`ReplicatorCoreEffect::Disk`](super::ReplicatorCoreEffect::Disk).
     Disk(OpId, Result<Outcome, DiskError>),
-    /// The result of an [`Effect::Compress`](super::Effect::Compress).
+    /// The result of an [`ReplicatorCoreEffect::Compress`](super::ReplicatorCoreEffect::Compress).
     Compressed(Compressed),
-    /// The result of an [`Effect::Search`](super::Effect::Search).
+    /// The result of an [`ReplicatorCoreEffect::Search`](super::ReplicatorCoreEffect::Search).
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.
     EraseNow(OperationIndex),
@@ -57,18 +57,18 @@ pub enum Event {
     Executor(ExecutorEvent),
     /// A client requests committed operations.
     Fetch {
-        /// Returned with the answer.
+        /// Returned with the response.
         id: FetchId,
         /// First requested index, at least 1.
         from: OperationIndex,
         /// Last requested index.
         to: OperationIndex,
-        /// The answer has as many operations as fit into this, and at least one.
+        /// The response has as many operations as fit into this, and at least one.
         bytes_max: usize,
     },
     /// A client needs a read index for a linearizable read.
     ReadIndex {
-        /// Returned with the answer.
+        /// Returned with the response.
         id: ReadIndexId,
     },
     /// The client no longer waits for the read index.
@@ -76,7 +76,7 @@ pub enum Event {
         /// The request.
         id: ReadIndexId,
     },
-    /// The current time. [`Retention::tick_interval`](raftlog_history::Retention::tick_interval) is the interval at
+    /// The current time. [`RetentionLimits::tick_interval`](raftlog_history::RetentionLimits::tick_interval) is the interval at
     /// which the core needs it. It affects only the age of operations, and may differ after a restart.
     Tick {
         /// Milliseconds since 1970.
@@ -88,9 +88,9 @@ pub enum Event {
         /// In bytes.
         bytes: u64,
     },
-    /// The delay of [`Effect::WakeIn`](super::Effect::WakeIn) has passed.
+    /// The delay of [`ReplicatorCoreEffect::WakeIn`](super::ReplicatorCoreEffect::WakeIn) has passed.
     Wake,
     /// Shut down: the core executes nothing more, writes its state, and then returns
-    /// [`Effect::Stopped`](super::Effect::Stopped).
+    /// [`ReplicatorCoreEffect::Stopped`](super::ReplicatorCoreEffect::Stopped).
     Stop,
 }

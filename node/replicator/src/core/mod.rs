@@ -4,9 +4,9 @@
 //! effects:
 //!
 //! ```
-//! # use raftlog_replicator::core::{Config, Effect, Event, Replicator};
-//! # use raftlog_storage::Disk;
-//! fn step(replicator: &mut Replicator, disk: &mut dyn Disk, event: Event) -> Vec<Effect> {
+//! # use raftlog_replicator::core::{ReplicatorCoreConfig, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorCore};
+//! # use raftlog_storage::DiskBackend;
+//! fn step(replicator: &mut ReplicatorCore, disk: &mut dyn DiskBackend, event: ReplicatorCoreEvent) -> Vec<ReplicatorCoreEffect> {
 //!     let mut others = Vec::new();
 //!     replicator.handle(event);
 //!     loop {
@@ -16,9 +16,9 @@
 //!         }
 //!         for effect in effects {
 //!             match effect {
-//!                 Effect::Disk(id, op) => replicator.handle(Event::Disk(id, disk.execute(&op))),
-//!                 Effect::Compress(work) => replicator.handle(Event::Compressed(work.run())),
-//!                 Effect::Search(search) => replicator.handle(Event::Searched(search.by_range())),
+//!                 ReplicatorCoreEffect::Disk(id, op) => replicator.handle(ReplicatorCoreEvent::Disk(id, disk.execute(&op))),
+//!                 ReplicatorCoreEffect::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
+//!                 ReplicatorCoreEffect::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
 //!                 other => others.push(other),
 //!             }
 //!         }
@@ -26,7 +26,7 @@
 //! }
 //! ```
 //!
-//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: the [log](raftlog_history), the pure
+//! [`ReplicatorCore`] only routes events and coordinates its parts, each of which owns its state: the [log](raftlog_history), the pure
 //! parts of the [executors](raftlog_executors), `node_stream` (the protocol with the node) and `requests` (reads of clients).
 //! Their fields state further invariants, which are asserted after each event.
 //!
@@ -54,11 +54,14 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use config::Config;
-pub use effect::{Effect, Notice, ReadIndexError, Refusal, Snapshot, Story};
-pub use event::{Event, FetchId, ReadIndexId};
-pub use replicator::Replicator;
-pub use status::{Readiness, Status};
+pub use config::ReplicatorCoreConfig;
+pub use effect::{
+    NodeStreamRejection, OutgoingExecutorSnapshot, ReadIndexError, ReplicatorCoreEffect, ReplicatorNotice,
+    ReplicatorTraceLine,
+};
+pub use event::{FetchId, ReadIndexId, ReplicatorCoreEvent};
+pub use replicator::ReplicatorCore;
+pub use status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
 pub use raftlog_application::replicated_state::Parent;
 pub use raftlog_replicate_log::{

@@ -16,48 +16,52 @@ use raftlog_replicate_log::{
 };
 use raftlog_storage::{Disk, OpenError};
 
-use super::config::Config;
-use super::effect::{Effect, Notice, Refusal};
-use super::event::{Event, ReadIndexId};
+use super::config::ReplicatorCoreConfig;
+use super::effect::{NodeStreamRejection, ReplicatorCoreEffect, ReplicatorNotice};
+use super::event::{ReadIndexId, ReplicatorCoreEvent};
 use super::node_stream::NodeLink;
-use super::node_stream::admission::Admission;
-use super::node_stream::feed::Rejected;
-use super::requests::{Fetches, ReadIndexes};
-use super::status::{Readiness, Status};
+use super::node_stream::admission::NodeAdmissionCheck;
+use super::node_stream::feed::FeedRejection;
+use super::requests::{PendingFetches, ReadIndexWaiters};
+use super::status::{ReplicatorCoreStatus, ReplicatorReadiness};
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
-pub struct Replicator {
-    config: Config,
+pub struct ReplicatorCore {
+    config: ReplicatorCoreConfig,
     pairing: Pairing,
     log: Log,
     execution: Execution,
     parking: Parking,
     link: NodeLink,
-    fetches: Fetches,
-    read_indexes: ReadIndexes,
-    phase: Phase,
+    fetches: PendingFetches,
+    read_indexes: ReadIndexWaiters,
+    phase: ReplicatorPhase,
     /// Nothing is executed until the node has restored its newest snapshot, or says that none follows. The rules of a state machine may
     /// have changed since the operations before that snapshot, so applying them again could give another state than other members have.
     awaits_snapshot: bool,
-    effects: Vec<Effect>,
+    effects: Vec<ReplicatorCoreEffect>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum ReplicatorPhase {
     Running,
     Stopping,
     Ended,
 }
 
-impl Replicator {
+impl ReplicatorCore {
     /// Opens the data directory behind `disk`, or initializes it if it is empty. `random` provides the identity
     /// of a new directory.
     ///
     /// # Errors
     /// The directory belongs to another node or binary, the log is corrupt, the disk fails, or parked operations would be lost with
     /// these settings. Each error is one line.
-    pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
+    pub fn open(
+        config: ReplicatorCoreConfig,
+        disk: &mut dyn Disk,
+        random: &mut dyn rand::Rng,
+    ) -> Result<Self, OpenError> {
         let (pairing, mut log, state) = raftlog_history::open(&config.log, disk, random)?;
         let mut effects = Vec::new();
         if log.commit().index > OperationIndex(0) {
@@ -74,73 +78,73 @@ impl Replicator {
             execution: Execution::new(config.execution.clone(), state.executed, state.mark),
             parking: Parking::open(&config.execution, disk, &state)?,
             link: NodeLink::default(),
-            fetches: Fetches::new(&config),
-            read_indexes: ReadIndexes::new(&config),
-            phase: Phase::Running,
+            fetches: PendingFetches::new(&config),
+            read_indexes: ReadIndexWaiters::new(&config),
+            phase: ReplicatorPhase::Running,
             effects,
             config,
         })
     }
 
     /// Sets the port for clients, which the node reports. With `--listen` at port 0, it is known only after the log is opened.
-    pub fn listens_on(&mut self, client_port: u16) {
+    pub fn set_client_port(&mut self, client_port: u16) {
         self.config.client_port = client_port;
     }
 
-    /// Handles an event. [`Replicator::effects`] returns the results.
-    pub fn handle(&mut self, event: Event) {
-        if self.phase == Phase::Ended {
+    /// Handles an event. [`ReplicatorCore::effects`] returns the results.
+    pub fn handle(&mut self, event: ReplicatorCoreEvent) {
+        if self.phase == ReplicatorPhase::Ended {
             return;
         }
         match event {
-            Event::NodeOpened { stream, hello } => self.node_opened(stream, &hello),
+            ReplicatorCoreEvent::NodeOpened { stream, hello } => self.node_opened(stream, &hello),
             // The stream has ended or was replaced.
-            Event::Received { stream, .. } | Event::NodeClosed { stream }
+            ReplicatorCoreEvent::Received { stream, .. } | ReplicatorCoreEvent::NodeClosed { stream }
                 if self.link.stream() != Some(stream) => {}
-            Event::Received { stream, message } => match self.received(stream, message) {
+            ReplicatorCoreEvent::Received { stream, message } => match self.received(stream, message) {
                 Ok(()) => {}
-                Err(Rejected::Protocol(what)) => {
+                Err(FeedRejection::Protocol(what)) => {
                     let node = self.config.log.node;
-                    let refusal = Refusal::Protocol {
+                    let rejection = NodeStreamRejection::Protocol {
                         node,
                         what: what.to_string(),
                     };
-                    self.close_stream(refusal.clone());
-                    self.link.refused(refusal);
+                    self.close_stream(rejection.clone());
+                    self.link.refused(rejection);
                 }
-                Err(Rejected::Fatal(why)) => self.end(Effect::Fatal(why)),
+                Err(FeedRejection::Fatal(why)) => self.end(ReplicatorCoreEffect::Fatal(why)),
             },
-            Event::NodeClosed { .. } => _ = self.take_stream(),
-            Event::Disk(STORE_IDENTITY, outcome) => {
+            ReplicatorCoreEvent::NodeClosed { .. } => _ = self.take_stream(),
+            ReplicatorCoreEvent::Disk(STORE_IDENTITY, outcome) => {
                 if let Err(error) = self.pairing.stored(outcome) {
-                    self.end(Effect::Fatal(error.to_string()));
+                    self.end(ReplicatorCoreEffect::Fatal(error.to_string()));
                 }
             }
-            Event::Disk(PARKING_FILES, outcome) => {
+            ReplicatorCoreEvent::Disk(PARKING_FILES, outcome) => {
                 if let Err(why) = self.parking.disk_done(outcome) {
-                    self.end(Effect::Fatal(why.to_string()));
+                    self.end(ReplicatorCoreEffect::Fatal(why.to_string()));
                 }
             }
-            Event::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
+            ReplicatorCoreEvent::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
                 Ok(events) => {
                     for event in events {
                         self.log_event(event);
                     }
                 }
-                Err(error) => self.end(Effect::Fatal(error.to_string())),
+                Err(error) => self.end(ReplicatorCoreEffect::Fatal(error.to_string())),
             },
-            Event::Compressed(compressed) => {
+            ReplicatorCoreEvent::Compressed(compressed) => {
                 if let Err(damage) = self.log.compressed(compressed) {
-                    self.end(Effect::Fatal(format!("cannot seal the next chunk, because {damage}: nothing was dropped; check memory and disk, and start again")));
+                    self.end(ReplicatorCoreEffect::Fatal(format!("cannot seal the next chunk, because {damage}: nothing was dropped; check memory and disk, and start again")));
                 }
             }
-            Event::Searched(chunks) => self.log.searched(chunks),
-            Event::EraseNow(erasure) => self.log.erase_now(erasure),
-            Event::CheckChunks(now) => self.log.check_chunks(now),
-            Event::ListChunks => self.log.list_chunks(),
-            Event::Scrub => self.log.request_scrub(),
-            Event::Executor(event) => self.executor_event(event),
-            Event::Fetch {
+            ReplicatorCoreEvent::Searched(chunks) => self.log.searched(chunks),
+            ReplicatorCoreEvent::EraseNow(erasure) => self.log.erase_now(erasure),
+            ReplicatorCoreEvent::CheckChunks(now) => self.log.check_chunks(now),
+            ReplicatorCoreEvent::ListChunks => self.log.list_chunks(),
+            ReplicatorCoreEvent::Scrub => self.log.request_scrub(),
+            ReplicatorCoreEvent::Executor(event) => self.executor_event(event),
+            ReplicatorCoreEvent::Fetch {
                 id,
                 from,
                 to,
@@ -149,31 +153,35 @@ impl Replicator {
                 self.fetches
                     .fetch(id, from, to, bytes_max, &mut self.log.reader(), &mut self.effects);
             }
-            Event::ReadIndex { id } => self.read_indexes.ask(id, self.link.started(), &mut self.effects),
-            Event::ReadIndexAbandoned { id } => self.read_indexes.abandon(id),
-            Event::Tick { unix_millis } => self.log.tick(unix_millis),
-            Event::FreeSpace { bytes } => self.log.free_space_changed(bytes),
-            Event::Wake => {
+            ReplicatorCoreEvent::ReadIndex { id } => {
+                self.read_indexes
+                    .request(id, self.link.started(), &mut self.effects)
+            }
+            ReplicatorCoreEvent::ReadIndexAbandoned { id } => self.read_indexes.abandon(id),
+            ReplicatorCoreEvent::Tick { unix_millis } => self.log.tick(unix_millis),
+            ReplicatorCoreEvent::FreeSpace { bytes } => self.log.free_space_changed(bytes),
+            ReplicatorCoreEvent::Wake => {
                 for event in self.log.woken() {
                     self.log_event(event);
                 }
                 self.log.write(&self.durable_state());
                 self.parking.woken(&mut self.effects);
             }
-            Event::Stop => {
-                self.phase = Phase::Stopping;
+            ReplicatorCoreEvent::Stop => {
+                self.phase = ReplicatorPhase::Stopping;
                 if let Some(stream) = self.take_stream() {
-                    self.effects.push(Effect::Close(stream, Refusal::Stopping));
+                    self.effects
+                        .push(ReplicatorCoreEffect::Close(stream, NodeStreamRejection::Stopping));
                 }
             }
         }
         self.assert_invariants();
     }
 
-    /// Returns the actions for the driver, in order. Call this after every [`Replicator::handle`], or after a
+    /// Returns the actions for the driver, in order. Call this after every [`ReplicatorCore::handle`], or after a
     /// batch of them.
-    pub fn effects(&mut self) -> Vec<Effect> {
-        if self.phase != Phase::Ended {
+    pub fn effects(&mut self) -> Vec<ReplicatorCoreEffect> {
+        if self.phase != ReplicatorPhase::Ended {
             self.advance();
             self.assert_invariants();
         }
@@ -183,7 +191,7 @@ impl Replicator {
     /// Whether the core takes more messages from the node. It does not while too much waits for the disk or
     /// the executor, or while a complete snapshot waits. Until then, messages stay in the stream, whose flow
     /// control stops the node.
-    pub fn takes_feed(&self) -> bool {
+    pub fn accepts_feed(&self) -> bool {
         let is_checked = self.execution.is_checked();
         let takes_chunk = self
             .link
@@ -202,17 +210,17 @@ impl Replicator {
         self.link.stream()
     }
 
-    /// How far the files obey the erasures.
+    /// How far the erasures are applied to the files.
     pub fn erasure(&self) -> ErasureProgress {
         self.log.erasure_progress()
     }
 
-    /// See [`Log::is_listing_chunks`].
+    /// See [`ReplicatorLog::is_listing_chunks`].
     pub fn is_listing_chunks(&self) -> bool {
         self.log.is_listing_chunks()
     }
 
-    /// See [`Log::retention_used`].
+    /// See [`ReplicatorLog::retention_used`].
     pub fn retention_used(&self, index: OperationIndex, age: Duration) -> f64 {
         self.log.retention_used(index, age)
     }
@@ -281,12 +289,12 @@ impl Replicator {
     }
 
     /// The values for `/status` and metrics.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> ReplicatorCoreStatus {
         let position = self.position();
         let wal = self.log.wal();
         let writing = self.log.writing();
         let compaction = self.log.compaction();
-        Status {
+        ReplicatorCoreStatus {
             node: self.config.log.node,
             cluster: position.cluster_id,
             parent: self.link.parent(),
@@ -329,11 +337,11 @@ impl Replicator {
     /// The replicator is ready once it has every operation that was committed when it met its node, or as
     /// many as its executor lets it take. It stays ready while the node is disconnected, but not if a node of
     /// another cluster connects instead. Execution does not affect readiness.
-    pub fn readiness(&self) -> Readiness {
+    pub fn readiness(&self) -> ReplicatorReadiness {
         let node = self.config.log.node;
         let commit = self.log.commit().index;
         let is_full = self.log.is_disk_full();
-        let not_ready = |reason: String| Readiness {
+        let not_ready = |reason: String| ReplicatorReadiness {
             ready: false,
             reason: if is_full {
                 format!("disk is full; {reason}")
@@ -341,8 +349,8 @@ impl Replicator {
                 reason
             },
         };
-        if let Some(refusal) = self.link.refusal() {
-            return not_ready(refusal.to_string());
+        if let Some(rejection) = self.link.rejection() {
+            return not_ready(rejection.to_string());
         }
         match (self.link.ready_at(), self.link.stream()) {
             (None, None) => not_ready(format!("waiting for node {node} to connect")),
@@ -361,16 +369,16 @@ impl Replicator {
                 };
                 let executed = self.execution.executed().index;
                 let reason = format!("commit index {commit}, executed index {executed}{full}{behind}");
-                Readiness { ready: true, reason }
+                ReplicatorReadiness { ready: true, reason }
             }
         }
     }
 
-    /// Asserts the invariants of all parts, in constant time. No message, file or full disk can violate them: such input is refused before
+    /// Asserts the invariants of all parts, in constant time. No message, file or full disk can violate them: such input is rejected before
     /// it changes any state.
     fn assert_invariants(&self) {
         // A fatal error may leave a message half applied. Planted bugs test the simulator's own checks.
-        if self.phase == Phase::Ended || self.config.log.planted != Planted::default() {
+        if self.phase == ReplicatorPhase::Ended || self.config.log.planted != Planted::default() {
             return;
         }
         self.log.assert_invariants();
@@ -387,7 +395,7 @@ impl Replicator {
         self.execution
             .fetch_outputs(self.log.commit().index, &mut self.effects);
         self.execute_more();
-        self.install_when_quiet();
+        self.install_when_idle();
         // Execution does not affect readiness, even if operations are held back for the executor.
         if self.waits_for_executor() {
             self.link.lower_ready_at(self.log.commit().index);
@@ -395,17 +403,17 @@ impl Replicator {
         if !self.is_restoring() {
             self.log.compact_when_due(self.final_executed());
         }
-        if self.phase == Phase::Running {
+        if self.phase == ReplicatorPhase::Running {
             self.log.seal_when_due(&mut self.effects);
         }
         let state = self.durable_state();
-        let is_stopping = self.phase == Phase::Stopping;
+        let is_stopping = self.phase == ReplicatorPhase::Stopping;
         self.log.write_when_due(&state, is_stopping, &mut self.effects);
         self.log.evict();
         self.link.report(self.progress(), &mut self.effects);
         let on_disk = self.log.writing().durable_executed();
         let kept = self.log.compaction().kept();
-        self.link.answer_snapshot_request(&mut self.effects, |effects| {
+        self.link.serve_snapshot_request(&mut self.effects, |effects| {
             let (position, state) =
                 self.execution
                     .snapshot(on_disk, kept, &mut self.log.reader(), effects)?;
@@ -418,13 +426,13 @@ impl Replicator {
             && self.pairing.is_idle()
             && self.parking.is_saved()
         {
-            self.end(Effect::Stopped);
+            self.end(ReplicatorCoreEffect::Stopped);
         }
     }
 
     fn advance_parking(&mut self) {
         self.parking.advance(
-            self.phase == Phase::Stopping,
+            self.phase == ReplicatorPhase::Stopping,
             self.snapshot_to_install(),
             &mut self.execution,
             &mut self.log.reader(),
@@ -460,7 +468,7 @@ impl Replicator {
                 if self.execution.outputs_fetched(outputs.after)
                     && let Some(stream) = self.link.stream()
                 {
-                    self.effects.push(Effect::Outputs(stream, outputs));
+                    self.effects.push(ReplicatorCoreEffect::Outputs(stream, outputs));
                 }
             }
             ExecutorEvent::ExecutorDetached => self.executor_detached(),
@@ -468,15 +476,15 @@ impl Replicator {
             ExecutorEvent::Copied { bytes } => self.execution.copied(bytes),
             ExecutorEvent::RestoreTaken { restore, bytes } => self.link.restore_taken(restore, bytes),
             ExecutorEvent::Restored { restore, result } => {
-                if let Err(refusal) = self.link.restored(restore, result) {
-                    self.close_stream(refusal);
+                if let Err(rejection) = self.link.restored(restore, result) {
+                    self.close_stream(rejection);
                 }
             }
         }
     }
 
     fn node_opened(&mut self, stream: ReplicatorStreamId, hello: &NodeHandshake) {
-        let admission = Admission {
+        let admission = NodeAdmissionCheck {
             node: self.config.log.node,
             cluster: self.pairing.cluster(),
             connected: self.link.peer().map(|(cluster, _)| cluster),
@@ -486,28 +494,34 @@ impl Replicator {
         if let Some(quarantine) = admission.quarantine(hello, &self.config) {
             return self.end(quarantine);
         }
-        if self.phase == Phase::Stopping {
-            return self.effects.push(Effect::Close(stream, Refusal::Stopping));
+        if self.phase == ReplicatorPhase::Stopping {
+            return self
+                .effects
+                .push(ReplicatorCoreEffect::Close(stream, NodeStreamRejection::Stopping));
         }
-        if let Some(refusal) = admission.refusal(hello) {
-            self.link.refused(refusal.clone());
-            return self.refuse(stream, refusal);
+        if let Some(rejection) = admission.rejection(hello) {
+            self.link.refused(rejection.clone());
+            return self.reject(stream, rejection);
         }
         if let Some(old) = self.take_stream() {
             // The node was restarted, and its old connection is still open.
             let node = hello.node;
-            self.effects.push(Effect::Close(old, Refusal::Replaced { node }));
+            self.effects.push(ReplicatorCoreEffect::Close(
+                old,
+                NodeStreamRejection::Replaced { node },
+            ));
         }
         self.link.open(stream, hello);
         self.check_executor_state();
         // While a snapshot is being installed, the position is about to change. It is sent afterwards.
         if !self.log.is_installing() {
-            self.effects.push(Effect::Position(stream, self.position()));
+            self.effects
+                .push(ReplicatorCoreEffect::Position(stream, self.position()));
         }
     }
 
     /// Handles a message on the open stream.
-    fn received(&mut self, stream: ReplicatorStreamId, message: ToReplicator) -> Result<(), Rejected> {
+    fn received(&mut self, stream: ReplicatorStreamId, message: ToReplicator) -> Result<(), FeedRejection> {
         let has_started = self.link.started().is_some();
         let committed = self.log.commit().index;
         let effects = &mut self.effects;
@@ -532,7 +546,7 @@ impl Replicator {
             ToReplicator::Leading(leading) => {
                 self.execution
                     .check_leading(leading, has_started, committed)
-                    .map_err(Rejected::Protocol)?;
+                    .map_err(FeedRejection::Protocol)?;
                 if self.execution.is_on_leader() {
                     self.parking.announced(stream, leading);
                 }
@@ -540,23 +554,23 @@ impl Replicator {
             }
             ToReplicator::Parking(_) if !self.execution.is_on_leader() => {
                 let what = "it sent parked operations to a replicator with --execute-on every-node";
-                return Err(Rejected::Protocol(anyhow!(what)));
+                return Err(FeedRejection::Protocol(anyhow!(what)));
             }
             ToReplicator::Parking(parking) => self
                 .parking
                 .committed(stream, parking, committed)
-                .map_err(Rejected::Protocol)?,
+                .map_err(FeedRejection::Protocol)?,
             ToReplicator::ReadIndexResponse { id, index } => {
                 self.read_indexes
-                    .answered(ReadIndexId(id), index, committed, effects);
+                    .response_received(ReadIndexId(id), index, committed, effects);
             }
             ToReplicator::Query { .. } if !has_started => {
-                return Err(Rejected::Protocol(anyhow!(
+                return Err(FeedRejection::Protocol(anyhow!(
                     "it sent a query before the start message"
                 )));
             }
             // The node sends a query only after this replicator has executed enough, so it does not wait.
-            ToReplicator::Query { id, query } => effects.push(Effect::Query {
+            ToReplicator::Query { id, query } => effects.push(ReplicatorCoreEffect::Query {
                 stream,
                 id,
                 executed: self.execution.executed(),
@@ -566,7 +580,9 @@ impl Replicator {
             ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
             ToReplicator::Copied(copied) => {
-                let operations = copied.unpack().map_err(|why| Rejected::Protocol(why.into()))?;
+                let operations = copied
+                    .unpack()
+                    .map_err(|why| FeedRejection::Protocol(why.into()))?;
                 // Readers see what is committed, so the start of a submission waits for its rest.
                 let last_whole = operations
                     .iter()
@@ -588,7 +604,7 @@ impl Replicator {
         Ok(())
     }
 
-    fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), Rejected> {
+    fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), FeedRejection> {
         let applied = self.execution.applied();
         let cluster = self.pairing.cluster();
         let commit = self.log.commit().index;
@@ -605,13 +621,13 @@ impl Replicator {
         let taken = self
             .parking
             .take_chunk(snapshot.position().index, offset, snapshot.is_complete(), data);
-        taken.map_err(|why| Rejected::Protocol(snapshot.problem(&why)))
+        taken.map_err(|why| FeedRejection::Protocol(snapshot.problem(&why)))
     }
 
-    fn start(&mut self, action: ReplicatorStartAction, commit: OperationIndex) -> Result<(), Rejected> {
+    fn start(&mut self, action: ReplicatorStartAction, commit: OperationIndex) -> Result<(), FeedRejection> {
         if self.is_restoring() {
             let what = "it sent a start message while a snapshot is being restored";
-            return Err(Rejected::Protocol(anyhow!(what)));
+            return Err(FeedRejection::Protocol(anyhow!(what)));
         }
         self.parking.abandon_snapshot();
         let needs_state = self.execution.needs_state() || self.awaits_snapshot;
@@ -626,7 +642,7 @@ impl Replicator {
         self.pair(matches!(action, ReplicatorStartAction::WaitUntil(_)));
         if let ReplicatorStartAction::WaitUntil(until) = action {
             let node = self.config.log.node;
-            self.notice(Notice::Waiting { node, until });
+            self.notice(ReplicatorNotice::Waiting { node, until });
         }
         if let ReplicatorStartAction::BeginAfter(position) = action {
             self.log
@@ -656,7 +672,7 @@ impl Replicator {
             Some(ours) if ours != cluster && is_node_behind => return,
             Some(before) if before != cluster => {
                 let index = self.log.commit().index;
-                self.notice(Notice::Adopted {
+                self.notice(ReplicatorNotice::Adopted {
                     node,
                     before,
                     cluster,
@@ -669,7 +685,7 @@ impl Replicator {
             _ => {}
         }
         let before = self.pairing.member().filter(|before| *before != member);
-        self.notice(Notice::Paired {
+        self.notice(ReplicatorNotice::Paired {
             node,
             member,
             cluster,
@@ -681,7 +697,7 @@ impl Replicator {
     fn reattach_state_machine(&mut self) {
         if self.config.execution.executor.has_state() {
             self.execution.detach();
-            self.effects.push(Effect::Executor(Order::Reattach));
+            self.effects.push(ReplicatorCoreEffect::Executor(Order::Reattach));
         }
     }
 
@@ -698,8 +714,8 @@ impl Replicator {
         self.read_indexes.committed(index, &mut self.effects);
     }
 
-    /// Drops the node's stream and everything that depends on it, and returns its ID. It does not tell the driver: unless the stream has
-    /// already ended, the caller has to push `Effect::Close`.
+    /// Drops the node's stream and everything that depends on it, and returns its ID. It does not notify the driver: unless the stream has
+    /// already ended, the caller has to push `ReplicatorCoreEffect::Close`.
     fn take_stream(&mut self) -> Option<ReplicatorStreamId> {
         let stream = self.link.stream()?;
         self.read_indexes.node_disconnected(&mut self.effects);
@@ -710,20 +726,20 @@ impl Replicator {
         Some(stream)
     }
 
-    fn close_stream(&mut self, refusal: Refusal) {
+    fn close_stream(&mut self, rejection: NodeStreamRejection) {
         if let Some(stream) = self.take_stream() {
-            self.refuse(stream, refusal);
+            self.reject(stream, rejection);
         }
     }
 
-    fn refuse(&mut self, stream: ReplicatorStreamId, refusal: Refusal) {
-        self.notice(Notice::Refused(refusal.clone()));
-        self.effects.push(Effect::Close(stream, refusal));
+    fn reject(&mut self, stream: ReplicatorStreamId, rejection: NodeStreamRejection) {
+        self.notice(ReplicatorNotice::Rejected(rejection.clone()));
+        self.effects.push(ReplicatorCoreEffect::Close(stream, rejection));
     }
 
     /// Whether too many operations wait for the executor, so that the log would grow without limit.
     /// Uncommitted operations do not count: the node can only report their commit if the replicator reads its
-    /// messages. Nor does anything count before the node has sent `Start`.
+    /// messages. Nor does anything count before the node has sent `ConsumerStartJson`.
     fn waits_for_executor(&self) -> bool {
         self.link.started().is_some()
             && self.execution.can_catch_up(self.log.commit().index)
@@ -734,10 +750,10 @@ impl Replicator {
     /// because its disk is slow or full, it would not learn that the node no longer leads. So it begins nothing
     /// on behalf of others then.
     fn is_execution_paused(&self) -> bool {
-        self.phase != Phase::Running
+        self.phase != ReplicatorPhase::Running
             || self.is_restoring()
             || self.awaits_snapshot
-            || (self.execution.is_on_leader() && !self.takes_feed())
+            || (self.execution.is_on_leader() && !self.accepts_feed())
     }
 
     fn execute_more(&mut self) {
@@ -781,7 +797,7 @@ impl Replicator {
                 .adopt_when_known(&mut self.log.reader(), &mut self.effects)
         {
             // The node learns from the position on the next stream that the executor needs a snapshot.
-            self.close_stream(Refusal::NeedsState(needs_state));
+            self.close_stream(NodeStreamRejection::NeedsState(needs_state));
         }
     }
 
@@ -792,7 +808,7 @@ impl Replicator {
         // on a new stream.
         if needed_state && self.link.incoming().is_none() {
             let why = "the executor disconnected before the restore began".to_owned();
-            self.close_stream(Refusal::NotRestored { why });
+            self.close_stream(NodeStreamRejection::NotRestored { why });
         }
     }
 
@@ -812,12 +828,13 @@ impl Replicator {
     /// The position of a complete snapshot, once the executor has finished its operations.
     fn snapshot_to_install(&self) -> Option<OperationIndex> {
         let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete())?;
-        let is_quiet = self.phase == Phase::Running && !self.log.is_installing() && self.execution.is_quiet();
+        let is_quiet =
+            self.phase == ReplicatorPhase::Running && !self.log.is_installing() && self.execution.is_quiet();
         is_quiet.then_some(snapshot.position().index)
     }
 
     /// Writes a complete snapshot to disk, once the executor has finished its operations and the parked operations are on disk.
-    fn install_when_quiet(&mut self) {
+    fn install_when_idle(&mut self) {
         if self.snapshot_to_install().is_none() || !self.parking.is_ready_to_install() {
             return;
         }
@@ -836,12 +853,13 @@ impl Replicator {
             self.execution.state_restored(position);
             let node = self.config.log.node;
             let index = position.index;
-            self.notice(Notice::Log(LogNotice::Restored { node, index }));
+            self.notice(ReplicatorNotice::Log(LogNotice::Restored { node, index }));
         } else {
             // The executor has no use for the snapshot. If the position still asked for one, the node would send it again and again.
             self.awaits_snapshot = false;
         }
-        self.effects.push(Effect::Position(stream, self.position()));
+        self.effects
+            .push(ReplicatorCoreEffect::Position(stream, self.position()));
     }
 
     fn installed(&mut self, position: OperationPosition) {
@@ -910,20 +928,20 @@ impl Replicator {
         }
     }
 
-    fn notice(&mut self, notice: Notice) {
-        self.effects.push(Effect::Notice(notice));
+    fn notice(&mut self, notice: ReplicatorNotice) {
+        self.effects.push(ReplicatorCoreEffect::Notice(notice));
     }
 
     /// Returns a last effect, and ignores all further events.
-    fn end(&mut self, last: Effect) {
-        self.phase = Phase::Ended;
+    fn end(&mut self, last: ReplicatorCoreEffect) {
+        self.phase = ReplicatorPhase::Ended;
         self.effects.push(last);
     }
 }
 
-impl Core for Replicator {
+impl Core for ReplicatorCore {
     fn report(&mut self, event: ExecutorEvent) {
-        self.handle(Event::Executor(event));
+        self.handle(ReplicatorCoreEvent::Executor(event));
     }
 
     fn executed(&self) -> OperationIndex {

@@ -6,36 +6,36 @@ use raftlog_history::{Busy, DamagedChunk, FetchError, Purpose, Reader};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, ReplicatorStreamId};
 
-use super::config::Config;
-use super::effect::{Effect, ReadIndexError};
+use super::config::ReplicatorCoreConfig;
+use super::effect::{ReadIndexError, ReplicatorCoreEffect};
 use super::event::{FetchId, ReadIndexId};
 
-/// An answer from memory has about as many operations as this many runs of the executor, which bounds the time that the core spends on it.
-const RUNS_PER_ANSWER: u64 = 2;
+/// A response from memory has about as many operations as this many runs of the executor, which bounds the time that the core spends on it.
+const RUNS_PER_RESPONSE: u64 = 2;
 
 /// Requests for committed operations.
 #[derive(Debug)]
-pub(super) struct Fetches {
+pub(super) struct PendingFetches {
     /// The requests that wait for the disk, by the number of their read; at most `pending_max`.
     pending: BTreeMap<u64, FetchId>,
     pending_max: usize,
-    /// Limits an answer from memory.
+    /// Limits a response from memory.
     operations_max: u64,
     last_read: u64,
 }
 
-impl Fetches {
-    pub(super) fn new(config: &Config) -> Self {
+impl PendingFetches {
+    pub(super) fn new(config: &ReplicatorCoreConfig) -> Self {
         Self {
             pending: BTreeMap::new(),
             pending_max: config.fetches_max,
-            operations_max: RUNS_PER_ANSWER * config.execution.run_max().0 as u64,
+            operations_max: RUNS_PER_RESPONSE * config.execution.run_max().0 as u64,
             last_read: 0,
         }
     }
 
-    /// Answers with committed operations from `from` up to and including `to`, at once or after a read from disk. The answer may end early.
-    /// It is empty if `from` is 0 or no operation of the range is committed; it does not wait for a commit.
+    /// Responds with committed operations from `from` up to and including `to`, at once or after a read from disk. The response may end
+    /// early. It is empty if `from` is 0 or no operation of the range is committed; it does not wait for a commit.
     pub(super) fn fetch(
         &mut self,
         id: FetchId,
@@ -43,7 +43,7 @@ impl Fetches {
         to: OperationIndex,
         bytes_max: usize,
         log: &mut Reader<'_>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let first = log.first_index();
         let commit = log.commit();
@@ -65,7 +65,7 @@ impl Fetches {
             }
             return;
         };
-        effects.push(Effect::Fetched { id, result, commit });
+        effects.push(ReplicatorCoreEffect::Fetched { id, result, commit });
     }
 
     pub(super) fn read_back(
@@ -73,7 +73,7 @@ impl Fetches {
         read: u64,
         result: Result<Vec<LogOperation>, DamagedChunk>,
         log: &Reader<'_>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let Some(id) = self.pending.remove(&read) else {
             return;
@@ -84,50 +84,50 @@ impl Fetches {
             Ok(operations) if operations.is_empty() => Err(FetchError::Compacted { first }),
             result => result.map_err(FetchError::Damaged),
         };
-        effects.push(Effect::Fetched { id, result, commit });
+        effects.push(ReplicatorCoreEffect::Fetched { id, result, commit });
     }
 }
 
 /// Linearizable reads that wait.
 #[derive(Debug)]
-pub(super) struct ReadIndexes {
+pub(super) struct ReadIndexWaiters {
     /// At most `waiting_max`.
-    waiting: BTreeMap<ReadIndexId, Waiting>,
+    waiting: BTreeMap<ReadIndexId, ReadIndexWait>,
     waiting_max: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Waiting {
+enum ReadIndexWait {
     /// The node was asked for a read index on the open stream.
     ForNode,
-    /// The node has answered with this index, which is above the commit index here.
+    /// The node has returned this index, which is above the commit index here.
     ForCommit(OperationIndex),
 }
 
-impl ReadIndexes {
-    pub(super) fn new(config: &Config) -> Self {
+impl ReadIndexWaiters {
+    pub(super) fn new(config: &ReplicatorCoreConfig) -> Self {
         Self {
             waiting: BTreeMap::new(),
             waiting_max: config.read_indexes_max,
         }
     }
 
-    /// Asks the node on `stream`, if there is one.
-    pub(super) fn ask(
+    /// Requests a read index from the node on `stream`, if there is one.
+    pub(super) fn request(
         &mut self,
         id: ReadIndexId,
         stream: Option<ReplicatorStreamId>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let count = self.waiting.len();
         effects.push(match stream {
             _ if count >= self.waiting_max => {
-                Effect::ReadIndexReady(id, Err(ReadIndexError::Busy(Busy(count))))
+                ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::Busy(Busy(count))))
             }
-            None => Effect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)),
+            None => ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)),
             Some(stream) => {
-                self.waiting.insert(id, Waiting::ForNode);
-                Effect::AskReadIndex(stream, id)
+                self.waiting.insert(id, ReadIndexWait::ForNode);
+                ReplicatorCoreEffect::RequestReadIndex(stream, id)
             }
         });
     }
@@ -136,42 +136,48 @@ impl ReadIndexes {
         self.waiting.remove(&id);
     }
 
-    pub(super) fn answered(
+    pub(super) fn response_received(
         &mut self,
         id: ReadIndexId,
         index: Option<OperationIndex>,
         commit: OperationIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
-        if self.waiting.get(&id) != Some(&Waiting::ForNode) {
+        if self.waiting.get(&id) != Some(&ReadIndexWait::ForNode) {
             return;
         }
         if let Some(index) = index {
-            self.waiting.insert(id, Waiting::ForCommit(index));
+            self.waiting.insert(id, ReadIndexWait::ForCommit(index));
             self.committed(commit, effects);
         } else {
             self.waiting.remove(&id);
-            effects.push(Effect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)));
+            effects.push(ReplicatorCoreEffect::ReadIndexReady(
+                id,
+                Err(ReadIndexError::NoLeader),
+            ));
         }
     }
 
-    /// Answers the reads whose index is now committed here.
-    pub(super) fn committed(&mut self, commit: OperationIndex, effects: &mut Vec<Effect>) {
+    /// Responds to the reads whose index is now committed here.
+    pub(super) fn committed(&mut self, commit: OperationIndex, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| match waiting {
-            Waiting::ForCommit(index) if *index <= commit => {
-                effects.push(Effect::ReadIndexReady(*id, Ok(*index)));
+            ReadIndexWait::ForCommit(index) if *index <= commit => {
+                effects.push(ReplicatorCoreEffect::ReadIndexReady(*id, Ok(*index)));
                 false
             }
             _ => true,
         });
     }
 
-    /// Refuses the reads that the node has not answered.
-    pub(super) fn node_disconnected(&mut self, effects: &mut Vec<Effect>) {
+    /// Rejects the reads to which the node has not responded.
+    pub(super) fn node_disconnected(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
         self.waiting.retain(|id, waiting| {
-            let gone = *waiting == Waiting::ForNode;
+            let gone = *waiting == ReadIndexWait::ForNode;
             if gone {
-                effects.push(Effect::ReadIndexReady(*id, Err(ReadIndexError::NoLeader)));
+                effects.push(ReplicatorCoreEffect::ReadIndexReady(
+                    *id,
+                    Err(ReadIndexError::NoLeader),
+                ));
             }
             !gone
         });

@@ -9,7 +9,7 @@ use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory}
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct Status {
+pub struct ReplicatorCoreStatus {
     /// The number of the replicator's node.
     pub node: NodeNumber,
     /// The replicator's cluster; absent until it has met a node.
@@ -68,9 +68,9 @@ pub struct Status {
     pub chunk_bytes: u64,
     /// Present while the node relies on this replicator to keep all operations.
     pub history: Option<RetainedHistory>,
-    /// How far the files obey the erasures.
+    /// How far the erasures are applied to the files.
     pub erasure: ErasureProgress,
-    /// Whether they still obey those that were carried out.
+    /// Whether the completed erasures are still applied in all files.
     pub audit: AuditStatus,
     /// The scrubs of the chunks.
     pub scrubs: ScrubSchedule,
@@ -83,12 +83,12 @@ pub struct Status {
     /// The disk is full. New operations stay in memory, up to a limit.
     pub disk_full: bool,
     /// Whether clients should be sent here.
-    pub readiness: Readiness,
+    pub readiness: ReplicatorReadiness,
 }
 
 /// Whether the replicator is ready, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Readiness {
+pub struct ReplicatorReadiness {
     /// It has every operation that was committed when this process met its node.
     pub ready: bool,
     /// One line.

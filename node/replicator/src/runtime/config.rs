@@ -13,13 +13,13 @@ use raftlog_raft::ids::NodeNumber;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
-use super::flags::Flags;
+use super::flags::ReplicatorFlags;
 use super::listen::ListenAddress;
-use super::security_flags::SecurityFlags;
+use super::security_flags::ReplicatorSecurityFlags;
 
 /// The settings of this replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Config {
+pub(super) struct ReplicatorConfig {
     pub(super) node: NodeNumber,
     pub(super) name: String,
     pub(super) listen: SocketAddr,
@@ -37,12 +37,12 @@ pub(super) struct Config {
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
     pub(super) otlp_endpoint: Option<OtlpEndpoint>,
-    pub(super) security: SecurityFlags,
+    pub(super) security: ReplicatorSecurityFlags,
 }
 
-impl Config {
+impl ReplicatorConfig {
     /// Checks the flags. The error is one line that says how to correct them.
-    pub(super) fn from_flags(flags: Flags, hostname: &str) -> anyhow::Result<Self> {
+    pub(super) fn from_flags(flags: ReplicatorFlags, hostname: &str) -> anyhow::Result<Self> {
         let node = match (flags.id, flags.id_from_hostname) {
             (Some(node), _) => node,
             (None, true) => hostname::node_number(hostname).map_err(anyhow::Error::msg)?,
@@ -106,10 +106,13 @@ mod tests {
 
     use super::*;
 
-    fn config(args: &[&str]) -> Result<Config, String> {
+    fn config(args: &[&str]) -> Result<ReplicatorConfig, String> {
         let args = ["raft-replicator"].iter().chain(args);
-        Config::from_flags(Flags::try_parse_from(args).map_err(|e| e.to_string())?, "demo-2")
-            .map_err(|error| error.to_string())
+        ReplicatorConfig::from_flags(
+            ReplicatorFlags::try_parse_from(args).map_err(|e| e.to_string())?,
+            "demo-2",
+        )
+        .map_err(|error| error.to_string())
     }
 
     #[test]

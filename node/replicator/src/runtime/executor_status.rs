@@ -6,7 +6,7 @@ use serde::Serialize;
 
 /// The executor's part of `/status`.
 #[derive(Debug, Serialize)]
-pub(super) struct ExecutorBody {
+pub(super) struct ExecutorStatusBody {
     /// `log`, `none`, `http`, `exec` or `state-machine`.
     kind: String,
     /// Whether it can take operations.
@@ -14,17 +14,17 @@ pub(super) struct ExecutorBody {
     /// Whether execution has stopped until this process is restarted.
     stopped: bool,
     /// The current failure; `null` if there is none.
-    failure: Option<FailureBody>,
+    failure: Option<ExecutorFailureBody>,
     /// Why the state cannot be copied for a snapshot; `null` while it can.
-    snapshot_failure: Option<FailureBody>,
+    snapshot_failure: Option<ExecutorFailureBody>,
     /// The snapshot that is being restored; `null` if there is none.
-    restore: Option<RestoreBody>,
-    /// Operations that were given up and recorded as dead letters since this process started.
+    restore: Option<RestoreStatusBody>,
+    /// Operations that were skipped and recorded as dead letters since this process started.
     skipped_operations: u64,
 }
 
 #[derive(Debug, Serialize)]
-struct FailureBody {
+struct ExecutorFailureBody {
     /// The operation that failed; 0 where no single operation did.
     index: u64,
     message: String,
@@ -33,15 +33,15 @@ struct FailureBody {
 }
 
 #[derive(Debug, Serialize)]
-struct RestoreBody {
+struct RestoreStatusBody {
     index: u64,
     received_bytes: u64,
     total_bytes: u64,
 }
 
-impl From<ExecutorStatus> for ExecutorBody {
+impl From<ExecutorStatus> for ExecutorStatusBody {
     fn from(status: ExecutorStatus) -> Self {
-        let failure = |failure: ExecutorFailure| FailureBody {
+        let failure = |failure: ExecutorFailure| ExecutorFailureBody {
             index: failure.index,
             message: failure.message,
             attempts: failure.attempts,
@@ -52,7 +52,7 @@ impl From<ExecutorStatus> for ExecutorBody {
             stopped: status.stopped,
             failure: status.failure.map(failure),
             snapshot_failure: status.snapshot_failure.map(failure),
-            restore: status.restore.map(|restore| RestoreBody {
+            restore: status.restore.map(|restore| RestoreStatusBody {
                 index: restore.index,
                 received_bytes: restore.received_bytes,
                 total_bytes: restore.total_bytes,
@@ -63,7 +63,7 @@ impl From<ExecutorStatus> for ExecutorBody {
 }
 
 /// The end of the line of `/readyz`: the kind of executor, and its failure, if any.
-pub(super) fn remark(status: &ExecutorStatus) -> String {
+pub(super) fn readiness_suffix(status: &ExecutorStatus) -> String {
     let kind = &status.kind;
     let Some(ExecutorFailure {
         index,
@@ -119,7 +119,7 @@ mod tests {
                 stopped,
                 ..ExecutorStatus::default()
             };
-            assert_eq!(remark(&status), expected);
+            assert_eq!(readiness_suffix(&status), expected);
         }
     }
 }

@@ -11,13 +11,13 @@ use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
 use super::listen::ListenAddress;
-use super::security_flags::SecurityFlags;
+use super::security_flags::ReplicatorSecurityFlags;
 
 /// The companion of a raft-node: receives operations from the node, executes committed operations in order,
 /// and serves them to clients.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-replicator", version = raftlog_version::WITH_COMMIT)]
-pub(super) struct Flags {
+pub(super) struct ReplicatorFlags {
     /// Number of its node: 1, 2, 3, ...
     #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
           conflicts_with = "id_from_hostname")]
@@ -124,5 +124,5 @@ pub(super) struct Flags {
 
     /// Settings of TLS and access
     #[command(flatten)]
-    pub(super) security: SecurityFlags,
+    pub(super) security: ReplicatorSecurityFlags,
 }

@@ -1,21 +1,21 @@
 //! For fuzz targets outside of this crate: decodes a node's messages into events of the [`crate::core`], as
-//! the service does. `None` if the service refuses a message.
+//! the service does. `None` if the service rejects a message.
 
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_proto::v1::ReplicateLogRequest;
 use raftlog_replicate_log::{NodeHandshake, ToReplicator};
 
-use crate::core::{Event, ReplicatorStreamId};
+use crate::core::{ReplicatorCoreEvent, ReplicatorStreamId};
 
 /// The first `ReplicateLogRequest` of a stream.
-pub fn opened(stream: ReplicatorStreamId, bytes: Bytes) -> Option<Event> {
+pub fn opened(stream: ReplicatorStreamId, bytes: Bytes) -> Option<ReplicatorCoreEvent> {
     let hello = NodeHandshake::decode(&ReplicateLogRequest::decode(bytes).ok()?).ok()?;
-    Some(Event::NodeOpened { stream, hello })
+    Some(ReplicatorCoreEvent::NodeOpened { stream, hello })
 }
 
 /// A later `ReplicateLogRequest`.
-pub fn received(stream: ReplicatorStreamId, bytes: Bytes) -> Option<Event> {
+pub fn received(stream: ReplicatorStreamId, bytes: Bytes) -> Option<ReplicatorCoreEvent> {
     let message = ToReplicator::decode(ReplicateLogRequest::decode(bytes).ok()?).ok()?;
-    Some(Event::Received { stream, message })
+    Some(ReplicatorCoreEvent::Received { stream, message })
 }

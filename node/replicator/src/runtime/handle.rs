@@ -21,7 +21,7 @@ use raftlog_replicate_log::{
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{ReadIndexError, ReplicatorStreamId, Status};
+use crate::core::{ReadIndexError, ReplicatorCoreStatus, ReplicatorStreamId};
 
 /// Maximum number of requests queued for the core.
 const REQUESTS_MAX: usize = 256;
@@ -31,16 +31,16 @@ const FEED_MESSAGES_MAX: usize = 4;
 const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
-pub(super) type Fetched = Result<(Vec<LogOperation>, OperationIndex), FetchError>;
+pub(super) type FetchResult = Result<(Vec<LogOperation>, OperationIndex), FetchError>;
 
 /// A request to the core's task.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(super) enum ReplicatorCoreRequest {
     /// A node opened a stream.
     Open {
         stream: ReplicatorStreamId,
         hello: NodeHandshake,
-        to_node: ToNode,
+        to_node: OutboundNodeChannels,
     },
     /// The stream has ended.
     Close {
@@ -50,15 +50,15 @@ pub(super) enum Request {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-        answer: oneshot::Sender<Fetched>,
+        response: oneshot::Sender<FetchResult>,
     },
     ReadIndex {
-        answer: oneshot::Sender<Result<OperationIndex, ReadIndexError>>,
+        response: oneshot::Sender<Result<OperationIndex, ReadIndexError>>,
     },
-    /// See [`Event::EraseNow`](crate::core::Event::EraseNow).
+    /// See [`ConsumerTaskEvent::EraseNow`](crate::core::ReplicatorCoreEvent::EraseNow).
     EraseNow(OperationIndex),
     Scrub {
-        answer: oneshot::Sender<ScrubSchedule>,
+        response: oneshot::Sender<ScrubSchedule>,
     },
     ListChunks {
         done: oneshot::Sender<()>,
@@ -67,29 +67,29 @@ pub(super) enum Request {
         selection: Selection,
         after: OperationIndex,
         limit: usize,
-        answer: oneshot::Sender<ParkedPage>,
+        response: oneshot::Sender<ParkedPage>,
     },
     Command {
         command: Command,
-        answer: oneshot::Sender<Result<u64, CommandError>>,
+        response: oneshot::Sender<Result<u64, CommandError>>,
     },
     RetentionUsed {
         /// The index and the age of each operation.
         operations: Vec<(OperationIndex, Duration)>,
-        answer: oneshot::Sender<Vec<f64>>,
+        response: oneshot::Sender<Vec<f64>>,
     },
 }
 
 /// A message of a node after the first.
 #[derive(Debug)]
-pub(super) struct FromNode {
+pub(super) struct InboundNodeMessage {
     pub(super) stream: ReplicatorStreamId,
     pub(super) message: ToReplicator,
 }
 
 /// The channels for messages to a node.
 #[derive(Debug)]
-pub(super) struct ToNode {
+pub(super) struct OutboundNodeChannels {
     /// The position, requests for read indexes and for history, and the status that ends the stream.
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Only the latest progress matters.
@@ -106,83 +106,82 @@ pub(super) struct ToNode {
     /// on another.
     pub(super) results: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// The results that the node waits for.
-    pub(super) wanted: Wanted,
-    /// The node supports the messages of [`ToNode::executor`] and [`ToNode::results`].
+    pub(super) wanted_results: Wanted,
+    /// The node supports the messages of [`OutboundNodeChannels::executor`] and [`OutboundNodeChannels::results`].
     pub(super) knows_executors: bool,
     /// The node reports whether it leads.
     pub(super) knows_leaders: bool,
     /// The node lacks `--allow-erasure`.
-    pub(super) refuses_erasure: bool,
-    /// Answers to queries. The queue has room for the maximum number of pending queries, and each query
-    /// reserves its slot.
-    pub(super) answers: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
+    pub(super) rejects_erasure: bool,
+    /// Responses to queries. The queue has room for the maximum number of pending queries, and each query reserves its slot.
+    pub(super) query_responses: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Cancelled when the core has ended the stream.
     pub(super) done: CancellationToken,
 }
 
 /// A handle of the core's task. Clones refer to the same task.
 #[derive(Debug, Clone)]
-pub(super) struct Handle {
-    requests: mpsc::Sender<Request>,
-    feed: mpsc::Sender<FromNode>,
+pub(super) struct ReplicatorCoreHandle {
+    requests: mpsc::Sender<ReplicatorCoreRequest>,
+    feed: mpsc::Sender<InboundNodeMessage>,
     commit: watch::Receiver<OperationIndex>,
     last_erasure: watch::Receiver<OperationIndex>,
-    node_refuses_erasure: watch::Receiver<bool>,
+    node_rejects_erasure: watch::Receiver<bool>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
     first_subject: watch::Receiver<Option<OperationIndex>>,
     disconnected: watch::Receiver<Option<Instant>>,
-    status: Arc<Mutex<Status>>,
+    status: Arc<Mutex<ReplicatorCoreStatus>>,
     streams: Arc<AtomicU64>,
     lookups: Arc<Semaphore>,
     /// Cancelled when the process shuts down. Streams to clients end then.
     pub(super) stopping: CancellationToken,
 }
 
-/// The receiving end of [`Handle`], for the core's task.
+/// The receiving end of [`ReplicatorCoreHandle`], for the core's task.
 #[derive(Debug)]
-pub(super) struct Inbox {
-    pub(super) requests: mpsc::Receiver<Request>,
-    pub(super) feed: mpsc::Receiver<FromNode>,
+pub(super) struct ReplicatorInbox {
+    pub(super) requests: mpsc::Receiver<ReplicatorCoreRequest>,
+    pub(super) feed: mpsc::Receiver<InboundNodeMessage>,
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) last_erasure: watch::Sender<OperationIndex>,
-    /// The word of the last node that the core has admitted.
-    pub(super) node_refuses_erasure: watch::Sender<bool>,
+    /// Whether the last node that the core has admitted lacks `--allow-erasure`.
+    pub(super) node_rejects_erasure: watch::Sender<bool>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
     pub(super) dropped: watch::Sender<OperationPosition>,
     pub(super) first_subject: watch::Sender<Option<OperationIndex>>,
     /// Since when there is no node; `None` while it is connected.
     pub(super) disconnected: watch::Sender<Option<Instant>>,
-    pub(super) status: Arc<Mutex<Status>>,
+    pub(super) status: Arc<Mutex<ReplicatorCoreStatus>>,
     pub(super) ready: watch::Sender<bool>,
 }
 
 /// The process is shutting down, and the core's task has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stopping;
+pub(super) struct ReplicatorShutdownError;
 
 /// Creates both ends for a core with this status, and a receiver for its readiness.
 pub(super) fn channels(
-    status: Status,
+    status: ReplicatorCoreStatus,
     stopping: CancellationToken,
-) -> (Handle, Inbox, watch::Receiver<bool>) {
+) -> (ReplicatorCoreHandle, ReplicatorInbox, watch::Receiver<bool>) {
     let (requests, request_queue) = mpsc::channel(REQUESTS_MAX);
     let (feed, feed_queue) = mpsc::channel(FEED_MESSAGES_MAX);
     let (commit_sender, commit) = watch::channel(status.commit.index);
     let (erasure_sender, last_erasure) = watch::channel(status.erasure.last);
-    let (refusal_sender, node_refuses_erasure) = watch::channel(false);
+    let (rejection_sender, node_rejects_erasure) = watch::channel(false);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
     let (first_subject_sender, first_subject) = watch::channel(None);
     let (disconnected_sender, disconnected) = watch::channel(Some(Instant::now()));
     let (ready, ready_receiver) = watch::channel(status.readiness.ready);
     let status = Arc::new(Mutex::new(status));
-    let handle = Handle {
+    let handle = ReplicatorCoreHandle {
         requests,
         feed,
         commit,
         last_erasure,
-        node_refuses_erasure,
+        node_rejects_erasure,
         cluster,
         dropped,
         first_subject,
@@ -192,12 +191,12 @@ pub(super) fn channels(
         lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         stopping,
     };
-    let inbox = Inbox {
+    let inbox = ReplicatorInbox {
         requests: request_queue,
         feed: feed_queue,
         commit: commit_sender,
         last_erasure: erasure_sender,
-        node_refuses_erasure: refusal_sender,
+        node_rejects_erasure: rejection_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
         first_subject: first_subject_sender,
@@ -208,7 +207,7 @@ pub(super) fn channels(
     (handle, inbox, ready_receiver)
 }
 
-impl Inbox {
+impl ReplicatorInbox {
     /// Notes the first of these operations that has a subject, before the core gets them.
     pub(super) fn look_for_subjects(&self, operations: &[LogOperation]) {
         if let Some(found) = operations
@@ -226,41 +225,47 @@ impl Inbox {
     }
 }
 
-impl Handle {
+impl ReplicatorCoreHandle {
     /// The ID for a new stream.
     pub(super) fn next_stream(&self) -> ReplicatorStreamId {
         ReplicatorStreamId(self.streams.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Sends a request to the core.
-    pub(super) async fn request(&self, request: Request) -> Result<(), Stopping> {
-        self.requests.send(request).await.map_err(|_| Stopping)
+    pub(super) async fn request(
+        &self,
+        request: ReplicatorCoreRequest,
+    ) -> Result<(), ReplicatorShutdownError> {
+        self.requests
+            .send(request)
+            .await
+            .map_err(|_| ReplicatorShutdownError)
     }
 
     /// Whether the cluster may have committed an erasure that has not arrived here.
     pub(super) fn may_lack_erasure(&self) -> bool {
         let status = self.status();
-        let is_allowed = status.history.is_some() && !*self.node_refuses_erasure.borrow();
+        let is_allowed = status.history.is_some() && !*self.node_rejects_erasure.borrow();
         is_allowed || status.erasure.last > OperationIndex(0)
     }
 
     /// Waits until the status includes the files that were put back before this call.
-    pub(super) async fn list_chunks(&self) -> Result<(), Stopping> {
+    pub(super) async fn list_chunks(&self) -> Result<(), ReplicatorShutdownError> {
         let (done, listed) = oneshot::channel();
-        self.request(Request::ListChunks { done }).await?;
-        listed.await.map_err(|_| Stopping)
+        self.request(ReplicatorCoreRequest::ListChunks { done }).await?;
+        listed.await.map_err(|_| ReplicatorShutdownError)
     }
 
     /// Asks for a scrub, and returns the schedule that includes it.
-    pub(super) async fn request_scrub(&self) -> Result<ScrubSchedule, Stopping> {
-        let (answer, answered) = oneshot::channel();
-        self.request(Request::Scrub { answer }).await?;
-        answered.await.map_err(|_| Stopping)
+    pub(super) async fn request_scrub(&self) -> Result<ScrubSchedule, ReplicatorShutdownError> {
+        let (response, answered) = oneshot::channel();
+        self.request(ReplicatorCoreRequest::Scrub { response }).await?;
+        answered.await.map_err(|_| ReplicatorShutdownError)
     }
 
     /// Passes on a message of a node, as soon as the core takes it.
-    pub(super) async fn forward(&self, message: FromNode) -> Result<(), Stopping> {
-        self.feed.send(message).await.map_err(|_| Stopping)
+    pub(super) async fn forward(&self, message: InboundNodeMessage) -> Result<(), ReplicatorShutdownError> {
+        self.feed.send(message).await.map_err(|_| ReplicatorShutdownError)
     }
 
     /// Committed operations from `from` on: as many as fit into `bytes_max`, and at least one if `from` is
@@ -270,21 +275,28 @@ impl Handle {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Fetched, Stopping> {
-        let (answer, answered) = oneshot::channel();
-        self.request(Request::Fetch {
+    ) -> Result<FetchResult, ReplicatorShutdownError> {
+        let (response, answered) = oneshot::channel();
+        self.request(ReplicatorCoreRequest::Fetch {
             from,
             to,
             bytes_max,
-            answer,
+            response,
         })
         .await?;
-        answered.await.map_err(|_| Stopping)
+        answered.await.map_err(|_| ReplicatorShutdownError)
     }
 
-    /// Like [`Handle::fetch`] for a single operation. Callers take turns, so that any number of them may ask at once.
-    pub(super) async fn look_up(&self, index: OperationIndex) -> Result<Fetched, Stopping> {
-        let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
+    /// Like [`ReplicatorCoreHandle::fetch`] for a single operation. Callers take turns, so that any number of them may ask at once.
+    pub(super) async fn look_up(
+        &self,
+        index: OperationIndex,
+    ) -> Result<FetchResult, ReplicatorShutdownError> {
+        let _slot = self
+            .lookups
+            .acquire()
+            .await
+            .map_err(|_| ReplicatorShutdownError)?;
         self.fetch(index, index, 1).await
     }
 
@@ -294,8 +306,12 @@ impl Handle {
         &self,
         index: OperationIndex,
         hashed_part: fn(&Envelope) -> Envelope,
-    ) -> Result<Option<u64>, Stopping> {
-        let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
+    ) -> Result<Option<u64>, ReplicatorShutdownError> {
+        let _slot = self
+            .lookups
+            .acquire()
+            .await
+            .map_err(|_| ReplicatorShutdownError)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
         let mut hash = ContentHash::default();
         let mut next = index;
@@ -321,21 +337,24 @@ impl Handle {
     }
 
     /// The read index for a linearizable read, once it is committed here.
-    pub(super) async fn read_index(&self) -> Result<Result<OperationIndex, ReadIndexError>, Stopping> {
-        let (answer, answered) = oneshot::channel();
-        self.request(Request::ReadIndex { answer }).await?;
-        answered.await.map_err(|_| Stopping)
+    pub(super) async fn read_index(
+        &self,
+    ) -> Result<Result<OperationIndex, ReadIndexError>, ReplicatorShutdownError> {
+        let (response, answered) = oneshot::channel();
+        self.request(ReplicatorCoreRequest::ReadIndex { response })
+            .await?;
+        answered.await.map_err(|_| ReplicatorShutdownError)
     }
 
     /// How near each of these operations, given with its age, is to a retention limit.
     pub(super) async fn retention_used(
         &self,
         operations: Vec<(OperationIndex, Duration)>,
-    ) -> Result<Vec<f64>, Stopping> {
-        let (answer, answered) = oneshot::channel();
-        self.request(Request::RetentionUsed { operations, answer })
+    ) -> Result<Vec<f64>, ReplicatorShutdownError> {
+        let (response, answered) = oneshot::channel();
+        self.request(ReplicatorCoreRequest::RetentionUsed { operations, response })
             .await?;
-        answered.await.map_err(|_| Stopping)
+        answered.await.map_err(|_| ReplicatorShutdownError)
     }
 
     /// Time since the replicator lost its node, or since it started without a node; 0 while they are connected.
@@ -364,13 +383,13 @@ impl Handle {
     }
 
     /// The current status of the core.
-    pub(super) fn status(&self) -> Status {
+    pub(super) fn status(&self) -> ReplicatorCoreStatus {
         self.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 #[tonic::async_trait]
-impl Source for Handle {
+impl Source for ReplicatorCoreHandle {
     async fn read(
         &self,
         from: OperationIndex,
@@ -383,18 +402,21 @@ impl Source for Handle {
 }
 
 #[tonic::async_trait]
-impl CommittedLog for Handle {
+impl CommittedLog for ReplicatorCoreHandle {
     async fn fetch(
         &self,
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
     ) -> Result<Vec<LogOperation>, ReadError> {
-        operations(first, Handle::fetch(self, first, last, bytes_max).await)
+        operations(
+            first,
+            ReplicatorCoreHandle::fetch(self, first, last, bytes_max).await,
+        )
     }
 
     async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError> {
-        Ok(operations(index, Handle::look_up(self, index).await)?.pop())
+        Ok(operations(index, ReplicatorCoreHandle::look_up(self, index).await)?.pop())
     }
 
     fn commit(&self) -> watch::Receiver<OperationIndex> {
@@ -438,9 +460,9 @@ impl CommittedLog for Handle {
 
 fn operations(
     from: OperationIndex,
-    fetched: Result<Fetched, Stopping>,
+    fetched: Result<FetchResult, ReplicatorShutdownError>,
 ) -> Result<Vec<LogOperation>, ReadError> {
-    match fetched.map_err(|Stopping| ReadError::Stopping)? {
+    match fetched.map_err(|ReplicatorShutdownError| ReadError::Stopping)? {
         Ok((operations, _)) => Ok(operations),
         Err(FetchError::Damaged(damaged)) => Err(ReadError::Damaged(damaged)),
         Err(FetchError::Busy(busy)) => Err(ReadError::Busy(busy.into())),

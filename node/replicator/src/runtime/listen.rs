@@ -44,12 +44,12 @@ impl fmt::Display for ListenAddress {
     }
 }
 
-pub(super) enum Listener {
+pub(super) enum TcpOrUnixListener {
     Tcp(TcpListener),
     Unix(UnixListener, SocketFile),
 }
 
-impl Listener {
+impl TcpOrUnixListener {
     /// The address of the listener. For port 0, it has the port that the system chose.
     pub(super) fn address(&self) -> io::Result<ListenAddress> {
         match self {
@@ -70,10 +70,10 @@ impl Drop for SocketFile {
 }
 
 /// Binds an address. The error mentions the flag and says what to do.
-pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<Listener> {
+pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<TcpOrUnixListener> {
     match address {
         ListenAddress::Tcp(address) => http::bind(flag, *address)
-            .map(Listener::Tcp)
+            .map(TcpOrUnixListener::Tcp)
             .map_err(anyhow::Error::msg),
         ListenAddress::Unix(path) => {
             let failed = |error: io::Error| {
@@ -83,7 +83,7 @@ pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<
             };
             remove_stale(path).await.map_err(failed)?;
             let listener = UnixListener::bind(path).map_err(failed)?;
-            Ok(Listener::Unix(listener, SocketFile(path.clone())))
+            Ok(TcpOrUnixListener::Unix(listener, SocketFile(path.clone())))
         }
     }
 }

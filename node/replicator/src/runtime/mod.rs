@@ -25,8 +25,8 @@ use raftlog_process::{exit, hostname, workers};
 use raftlog_telemetry::logging::{self, LoggingHandle};
 use tokio::sync::oneshot;
 
-use config::Config;
-use flags::Flags;
+use config::ReplicatorConfig;
+use flags::ReplicatorFlags;
 
 const PROGRAM: &str = "raft-replicator";
 /// Maximum number of threads for everything except the disk and stdout. Otherwise half of the CPUs,
@@ -40,11 +40,11 @@ pub(super) fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if args.get(1).is_some_and(|word| word == guard::SUBCOMMAND) {
         return guard::main(args.into_iter().skip(2));
     }
-    let flags = match Flags::try_parse_from(args) {
+    let flags = match ReplicatorFlags::try_parse_from(args) {
         Ok(flags) => flags,
         Err(error) => return exit::rejected_flags(&command(), &error),
     };
-    let config = match Config::from_flags(flags, &hostname::hostname()) {
+    let config = match ReplicatorConfig::from_flags(flags, &hostname::hostname()) {
         Ok(config) => config,
         Err(wrong) => return exit::usage(PROGRAM, &format!("{wrong:#}")),
     };
@@ -59,16 +59,16 @@ pub(super) async fn embedded(
     logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
-    let flags = raftlog_process::embedded::flags::<Flags>(flags)?;
-    let config = Config::from_flags(flags, &hostname::hostname())?;
+    let flags = raftlog_process::embedded::flags::<ReplicatorFlags>(flags)?;
+    let config = ReplicatorConfig::from_flags(flags, &hostname::hostname())?;
     run::run(config, logging, Some(stop)).await
 }
 
 pub(super) fn command() -> Command {
-    Flags::command()
+    ReplicatorFlags::command()
 }
 
-fn start(config: Config) -> anyhow::Result<()> {
+fn start(config: ReplicatorConfig) -> anyhow::Result<()> {
     let logging = logging::init(config.log_format, Some(config.node)).map_err(anyhow::Error::msg)?;
     let service = raftlog_trace::Service {
         name: PROGRAM,

@@ -31,17 +31,17 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 use tracing::info;
 
-use super::config::Config;
+use super::config::ReplicatorConfig;
 use super::consumers::ConsumerRuntime;
-use super::driver::{Background, DiskChannels, Driver, Stories};
-use super::grpc::serve::{self, Services};
-use super::grpc::shared::Shared;
-use super::grpc::watchers::Watchers;
+use super::driver::{ChunkBackgroundTasks, DiskChannels, ReplicatorDriver, ReplicatorTraceLogs};
+use super::grpc::serve::{self, PortServices};
+use super::grpc::shared::ReplicatorGrpcState;
+use super::grpc::watchers::WatcherRegistry;
 use super::handle;
-use super::listen::{self, ListenAddress, Listener};
-use super::telemetry::metrics::Metrics;
+use super::listen::{self, ListenAddress, TcpOrUnixListener};
+use super::telemetry::metrics::ReplicatorMetrics;
 use super::telemetry::probe::ReplicatorProbe;
-use crate::core::{self, Replicator};
+use crate::core::{self, ReplicatorCore};
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
@@ -50,7 +50,7 @@ const SERVERS_END_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until a signal or an error. The error is one line. With `stop`, it ends when that is sent or dropped, and not at a signal.
 pub(super) async fn run(
-    config: Config,
+    config: ReplicatorConfig,
     logging: &LoggingHandle,
     stop: Option<oneshot::Receiver<()>>,
 ) -> anyhow::Result<()> {
@@ -64,29 +64,30 @@ pub(super) async fn run(
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so
     // that clients go elsewhere.
-    drop(Listeners::bind(&config).await?);
+    drop(ReplicatorListeners::bind(&config).await?);
     resume_quarantine(&config, &mut disk)?;
     let retain_all = RetainAll::load(&mut disk, config.retain_all).map_err(anyhow::Error::msg)?;
     let core_config = core_config(&config, retain_all);
     let execution = core_config.execution.clone();
-    let mut core = Replicator::open(core_config, &mut disk, &mut rand::rng()).map_err(anyhow::Error::msg)?;
+    let mut core =
+        ReplicatorCore::open(core_config, &mut disk, &mut rand::rng()).map_err(anyhow::Error::msg)?;
     let warning = retain_all.store(&mut disk).map_err(anyhow::Error::msg)?;
     // The driver prints that warning once the promise has ended.
     let warning = warning.filter(|warning| *warning != Warning::Ended || !core.position().has_promised);
-    let listeners = Listeners::bind(&config).await?;
+    let listeners = ReplicatorListeners::bind(&config).await?;
     if let Some((clients, _)) = listeners.grpc.first()
         && let Ok(ListenAddress::Tcp(address)) = clients.address()
     {
-        core.listens_on(address.port());
+        core.set_client_port(address.port());
     }
 
-    let metrics = Metrics::default();
+    let metrics = ReplicatorMetrics::default();
     let suppressed = SuppressedLineMetrics::default();
     let mut registry = Registry::default();
     metrics.register(&mut registry);
     metrics.configured(config.executor.kind(), config.execute_on);
     let connections_max = listener::connections_max(listener::raise_descriptor_limit());
-    let watchers = Watchers::new(config.watchers_max, connections_max);
+    let watchers = WatcherRegistry::new(config.watchers_max, connections_max);
     watchers.register(&mut registry);
     suppressed.register(&mut registry);
     logging.lines().register(&mut registry);
@@ -137,26 +138,26 @@ pub(super) async fn run(
     let (disk, lost) = start_disk_thread(disk, volume.clone())
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
-    let stories = Stories {
+    let stories = ReplicatorTraceLogs {
         replicate_log: RateLimitedLog::new(&suppressed, Runtime::current()),
         commit: RateLimitedLog::new(&suppressed, Runtime::current()),
     };
 
-    let driver = Driver::new(
+    let driver = ReplicatorDriver::new(
         &config,
         core,
         inbox,
         disk,
         executor,
         link,
-        Background::new(Arc::clone(&reader)),
+        ChunkBackgroundTasks::new(Arc::clone(&reader)),
         stories,
         metrics.clone(),
     );
     let mut driver = tokio::spawn(driver.run(stopping.clone()));
 
     let mut servers = JoinSet::new();
-    let shared = Shared {
+    let shared = ReplicatorGrpcState {
         data_dir: config.data_dir.clone(),
         handle: handle.clone(),
         reader,
@@ -264,8 +265,8 @@ fn start_disk_thread(
     Ok((channels, lost))
 }
 
-fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
-    core::Config {
+fn core_config(config: &ReplicatorConfig, retain_all: RetainAll) -> core::ReplicatorCoreConfig {
+    core::ReplicatorCoreConfig {
         log: LogConfig {
             retention: config.retention,
             retain_all: retain_all.is_on(),
@@ -274,12 +275,12 @@ fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
         },
         execution: config.executor.execution(config.node, config.execute_on),
         starts_from_snapshot: !config.replay,
-        ..core::Config::new(config.node)
+        ..core::ReplicatorCoreConfig::new(config.node)
     }
 }
 
 /// Reads certificates and access rules.
-fn open_guard(config: &Config) -> anyhow::Result<AccessGuard> {
+fn open_guard(config: &ReplicatorConfig) -> anyhow::Result<AccessGuard> {
     let security = TlsReloader::new(config.security.files(config.listen.ip()), config.security.modes());
     let files = AccessFiles {
         rules: config.security.access.clone(),
@@ -290,7 +291,7 @@ fn open_guard(config: &Config) -> anyhow::Result<AccessGuard> {
 }
 
 /// Opens the data directory. Another process that uses it may be about to end, so this waits.
-async fn open_directory(config: &Config) -> anyhow::Result<FileDisk> {
+async fn open_directory(config: &ReplicatorConfig) -> anyhow::Result<FileDisk> {
     let node = config.node;
     let directory = config.data_dir.clone();
     let waits = move |error: &OpenError| {
@@ -308,7 +309,7 @@ async fn open_directory(config: &Config) -> anyhow::Result<FileDisk> {
 }
 
 /// Completes a quarantine that the previous process began, before anything else reads the directory.
-fn resume_quarantine(config: &Config, disk: &mut FileDisk) -> anyhow::Result<()> {
+fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileDisk) -> anyhow::Result<()> {
     let directory = config.data_dir.display();
     let moved = fork::move_aside(&config.data_dir).map_err(|error| {
         anyhow!(
@@ -353,19 +354,19 @@ fn resume_quarantine(config: &Config, disk: &mut FileDisk) -> anyhow::Result<()>
 }
 
 /// All listeners. They are bound before the log announces them.
-struct Listeners {
+struct ReplicatorListeners {
     /// The first is that of `--listen`.
-    grpc: Vec<(Listener, Services)>,
+    grpc: Vec<(TcpOrUnixListener, PortServices)>,
     http: tokio::net::TcpListener,
 }
 
-impl Listeners {
-    async fn bind(config: &Config) -> anyhow::Result<Self> {
+impl ReplicatorListeners {
+    async fn bind(config: &ReplicatorConfig) -> anyhow::Result<Self> {
         let clients = listen::bind("--listen", &ListenAddress::Tcp(config.listen)).await?;
         let own = config.replicate_listen.as_ref();
         let mut grpc = vec![(
             clients,
-            Services {
+            PortServices {
                 operation_log: true,
                 replicator: own.is_none(),
             },
@@ -374,7 +375,7 @@ impl Listeners {
             let listener = listen::bind("--replicate-listen", address).await?;
             grpc.push((
                 listener,
-                Services {
+                PortServices {
                     operation_log: false,
                     replicator: true,
                 },
@@ -385,7 +386,7 @@ impl Listeners {
     }
 
     /// Prints one line with the name, the addresses and the state of the log.
-    fn announce(&self, config: &Config, status: &core::Status) -> io::Result<()> {
+    fn announce(&self, config: &ReplicatorConfig, status: &core::ReplicatorCoreStatus) -> io::Result<()> {
         let mut serves = Vec::new();
         for (listener, services) in &self.grpc {
             let who = match (services.operation_log, services.replicator) {

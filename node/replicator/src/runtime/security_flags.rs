@@ -8,7 +8,7 @@ use raftlog_tls::{TlsFiles, TlsMode, TlsModes, TlsVersion};
 
 /// Certificates, keys and access rules. All files are read again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub(super) struct SecurityFlags {
+pub(super) struct ReplicatorSecurityFlags {
     /// Certificate of this replicator for its node, with its chain (PEM)
     #[arg(long, env = "REPLICATOR_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
@@ -67,7 +67,7 @@ pub(super) struct SecurityFlags {
     pub(super) access: Option<PathBuf>,
 }
 
-impl SecurityFlags {
+impl ReplicatorSecurityFlags {
     /// The modes, with their defaults.
     pub(super) fn modes(&self) -> TlsModes {
         let peers = if self.tls_ca.is_some() {

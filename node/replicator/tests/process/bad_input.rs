@@ -13,10 +13,10 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{Feed, ReplicatedOperation};
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use crate::mock_node::{Log, MockNode, NODE_1};
-use crate::program::{Program, command, executed, output};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, command, executed, output};
 
-fn refused(what: &str, output: &Output, code: i32, expected: &str) {
+fn rejected(what: &str, output: &Output, code: i32, expected: &str) {
     let errors = String::from_utf8(output.stderr.clone()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{what}: {errors}");
     assert_eq!(errors.lines().count(), 1, "{what}: {errors}");
@@ -45,7 +45,7 @@ fn wrong_usage_prints_one_line_and_exits_with_2() {
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
         command.args(args).env_remove("RAFT_ID");
-        refused(&format!("{args:?}"), &output(command), 2, expected);
+        rejected(&format!("{args:?}"), &output(command), 2, expected);
     }
     let mut help = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
     help.arg("--help");
@@ -62,8 +62,8 @@ fn wrong_usage_prints_one_line_and_exits_with_2() {
 #[ignore = "long test of a rare fault"]
 fn a_directory_in_use_is_reported() {
     let directory = tempfile::tempdir().unwrap();
-    let _holder = Program::start(directory.path());
-    refused(
+    let _holder = TestReplicatorProcess::start(directory.path());
+    rejected(
         "the directory",
         &output(command(directory.path())),
         1,
@@ -74,7 +74,7 @@ fn a_directory_in_use_is_reported() {
 #[test_support::test]
 fn ports_and_sockets_in_use_are_reported() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let other = tempfile::tempdir().unwrap();
     for (flag, address) in [("--listen", program.clients), ("--http-listen", program.http)] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
@@ -96,7 +96,7 @@ fn ports_and_sockets_in_use_are_reported() {
             ])
             .arg(other.path());
         let expected = format!("cannot listen on {taken} ({flag})");
-        refused(flag, &output(command), 1, &expected);
+        rejected(flag, &output(command), 1, &expected);
     }
     let socket = other.path().join("s");
     let _holder = std::os::unix::net::UnixListener::bind(&socket).unwrap();
@@ -104,7 +104,7 @@ fn ports_and_sockets_in_use_are_reported() {
     command
         .arg("--replicate-listen")
         .arg(format!("unix://{}", socket.display()));
-    refused("a socket", &output(command), 1, "another process listens there");
+    rejected("a socket", &output(command), 1, "another process listens there");
 }
 
 #[test_support::test]
@@ -112,13 +112,13 @@ async fn an_unusable_directory_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "x").unwrap();
-    refused("a file", &output(command(&file)), 1, file.to_str().unwrap());
+    rejected("a file", &output(command(&file)), 1, file.to_str().unwrap());
 
     let used = directory.path().join("used");
-    let program = Program::start(&used);
+    let program = TestReplicatorProcess::start(&used);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     // Each operation is written separately, so that corruption of the first is not a torn end.
-    for operation in &Log::numbered(3).0 {
+    for operation in &MockNodeLog::numbered(3).0 {
         node.feed(std::slice::from_ref(operation), operation.index).await;
         node.progress(|progress| progress.durable_executed_index == operation.index)
             .await;
@@ -136,7 +136,7 @@ async fn an_unusable_directory_is_reported() {
             "--data-dir",
         ])
         .arg(&used);
-    refused("another node's", &output(other), 1, "belongs to node 1");
+    rejected("another node's", &output(other), 1, "belongs to node 1");
 
     let log = segment(&used);
     let whole = fs::read(&log).unwrap();
@@ -144,11 +144,11 @@ async fn an_unusable_directory_is_reported() {
         let mut corrupt = whole.clone();
         corrupt[at] ^= 0xff;
         fs::write(&log, corrupt).unwrap();
-        refused(what, &output(command(&used)), 1, used.to_str().unwrap());
+        rejected(what, &output(command(&used)), 1, used.to_str().unwrap());
     }
     fs::write(&log, &whole).unwrap();
     fs::remove_file(used.join("identity")).unwrap();
-    refused("no identity", &output(command(&used)), 1, used.to_str().unwrap());
+    rejected("no identity", &output(command(&used)), 1, used.to_str().unwrap());
 }
 
 /// With an empty log, the replicator would execute all operations again.
@@ -157,10 +157,10 @@ async fn a_directory_without_its_log_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let used = directory.path().join("used");
     for life in 0..2 {
-        let mut program = Program::start(&used);
+        let mut program = TestReplicatorProcess::start(&used);
         let (mut node, _) = MockNode::start(program.clients, 0).await;
         if life == 0 {
-            node.feed(&Log::numbered(3).0, 3).await;
+            node.feed(&MockNodeLog::numbered(3).0, 3).await;
         }
         node.progress(|progress| progress.durable_executed_index == 3)
             .await;
@@ -171,10 +171,10 @@ async fn a_directory_without_its_log_is_refused() {
     fs::remove_file(&log).unwrap();
     for _ in 0..2 {
         let expected = "move the directory away, and keep it, because it may be the only copy of the history";
-        refused("no log", &output(command(&used)), 1, expected);
+        rejected("no log", &output(command(&used)), 1, expected);
     }
     fs::write(&log, kept).unwrap();
-    let program = Program::start(&used);
+    let program = TestReplicatorProcess::start(&used);
     let (_node, position) = MockNode::start(program.clients, 3).await;
     assert_eq!(position.executed.unwrap().index, 3);
 }
@@ -192,7 +192,7 @@ fn segment(directory: &Path) -> std::path::PathBuf {
 #[test_support::test]
 fn garbage_on_a_port_does_not_affect_the_replicator() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     for address in [program.clients, program.http] {
         for garbage in [
             &b"\0\x01\x02garbage\r\n\r\n"[..],
@@ -202,7 +202,7 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
             let mut stream = TcpStream::connect(address).unwrap();
             stream.write_all(garbage).unwrap();
             stream.shutdown(std::net::Shutdown::Write).unwrap();
-            // The replicator answers, or closes the connection.
+            // The replicator responds, or closes the connection.
             let _ = stream.read_to_end(&mut Vec::new());
         }
     }
@@ -212,7 +212,7 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
 #[test_support::test]
 async fn an_invalid_feed_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let hash = |index: u64, data: &[u8]| {
         raftlog_application::entry::running_hash(0, OperationIndex(index), Term(1), data)
     };
@@ -230,7 +230,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
         ("the largest index", vec![operation(u64::MAX, vec![1])]),
     ] {
         let (mut node, _) = MockNode::start(program.clients, 0).await;
-        node.say(Message::Feed(Feed {
+        node.send(Message::Feed(Feed {
             operations: message,
             commit_index: u64::MAX,
             traces: Vec::new(),
@@ -250,7 +250,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
 #[test_support::test]
 async fn special_bytes_are_escaped_on_one_line() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (node, _) = MockNode::start(program.clients, 0).await;
     let odd: [&[u8]; 4] = [
         b"a\nNode 1 executes op=fake at index=9",
@@ -258,7 +258,7 @@ async fn special_bytes_are_escaped_on_one_line() {
         "grün".as_bytes(),
         &[b'x'; 300],
     ];
-    let log = Log::of(odd.map(<[u8]>::to_vec));
+    let log = MockNodeLog::of(odd.map(<[u8]>::to_vec));
     node.feed(&log.0, 4).await;
     let lines = program
         .lines
@@ -284,12 +284,12 @@ fn a_port_in_use_leaves_the_directory_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = holder.local_addr().unwrap().to_string();
-    let refused_start = || {
+    let rejected_start = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
         command
             .args(["--id", "1", "--listen", &taken, "--data-dir"])
             .arg(directory.path());
-        refused("a port", &output(command), 1, &taken);
+        rejected("a port", &output(command), 1, &taken);
     };
     // The lock is taken before the ports, because the previous process may still hold both.
     let files = || -> BTreeMap<_, _> {
@@ -298,12 +298,12 @@ fn a_port_in_use_leaves_the_directory_unchanged() {
         data.map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap()))
             .collect()
     };
-    refused_start();
+    rejected_start();
     assert_eq!(files().into_keys().next(), None);
 
-    drop(Program::start(directory.path()));
+    drop(TestReplicatorProcess::start(directory.path()));
     let before = files();
     assert!(!before.is_empty());
-    refused_start();
+    rejected_start();
     assert!(files() == before);
 }

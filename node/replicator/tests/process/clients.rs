@@ -15,12 +15,12 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::history::start;
-use crate::mock_node::{Log, MockNode};
-use crate::program::{LONG, Program, command};
+use crate::mock_node::{MockNode, MockNodeLog};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 
 async fn read_all(mut stream: Streaming<ReadResponse>) -> Result<Vec<(u64, Vec<u8>)>, Status> {
     let mut all = Vec::new();
-    while let Some(message) = timeout(LONG, stream.message())
+    while let Some(message) = timeout(WAIT_TIMEOUT, stream.message())
         .await
         .expect("the replicator answers")?
     {
@@ -38,7 +38,7 @@ async fn read_all(mut stream: Streaming<ReadResponse>) -> Result<Vec<(u64, Vec<u
 async fn watch_until(stream: &mut Streaming<WatchResponse>, last: u64) -> Vec<u64> {
     let mut all = Vec::new();
     while all.last().is_none_or(|index| *index < last) {
-        let Some(message) = timeout(LONG, stream.message())
+        let Some(message) = timeout(WAIT_TIMEOUT, stream.message())
             .await
             .expect("the replicator answers")
             .unwrap()
@@ -71,10 +71,10 @@ async fn operations_are_read_byte_for_byte_also_after_a_kill() {
     // Small operations, all byte values, 1 MiB, and more operations than are kept in memory.
     let mut data: Vec<Vec<u8>> = vec![vec![0], (0..=255).collect(), vec![b'\n'; 3], vec![7; 1 << 20]];
     data.extend((0..200_u32).map(|index| index.to_le_bytes().repeat(20_000)));
-    let log = Log::of(data.clone());
+    let log = MockNodeLog::of(data.clone());
     let end = data.len() as u64;
     for life in 0..2 {
-        let program = Program::start(directory.path());
+        let program = TestReplicatorProcess::start(directory.path());
         let (mut node, _) = MockNode::start(program.clients, end).await;
         if life == 0 {
             for operation in &log.0 {
@@ -114,7 +114,7 @@ async fn operations_are_read_byte_for_byte_also_after_a_kill() {
 #[test_support::test]
 async fn a_watch_returns_committed_operations_as_they_arrive() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let mut client = program.operation_log().await;
     let mut early = client.watch(WatchRequest::default()).await.unwrap().into_inner();
     let later = WatchRequest {
@@ -130,7 +130,7 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
     let mut now = client.watch(now).await.unwrap().into_inner();
     assert_eq!(watch_until(&mut now, 1).await, [] as [u64; 0]);
     let (node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(5);
+    let log = MockNodeLog::numbered(5);
     node.feed(&log.0, 2).await;
     assert_eq!(watch_until(&mut early, 2).await, [1, 2]);
     node.feed(&[], 4).await;
@@ -141,7 +141,7 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
 #[test_support::test]
 async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let mut client = program.operation_log().await;
     let all = ReadRequest::default();
     let status = client.read(all.clone()).await.unwrap_err();
@@ -157,21 +157,21 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     );
 
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(3);
+    let log = MockNodeLog::numbered(3);
     node.feed(&log.0, 1).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let mut other = client.clone();
     let request = all.clone();
     let read = tokio::spawn(async move { read_all(other.read(request).await?.into_inner()).await });
-    node.answer_read_index(None).await;
-    let refused = read.await.unwrap().unwrap_err();
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
+    node.serve_read_index(None).await;
+    let rejected = read.await.unwrap().unwrap_err();
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::NO_LEADER));
 
     let mut other = client.clone();
     let request = all.clone();
     let read = tokio::spawn(async move { read_all(other.read(request).await?.into_inner()).await });
     // The leader has committed 3, and this replicator learns that later.
-    node.answer_read_index(Some(3)).await;
+    node.serve_read_index(Some(3)).await;
     node.feed(&[], 3).await;
     assert_eq!(read.await.unwrap().unwrap().len(), 3);
 
@@ -182,12 +182,12 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
         (5, 0, Err((Code::OutOfRange, reason::OUT_OF_RANGE))),
         (3, 2, Err((Code::InvalidArgument, reason::INVALID_REQUEST))),
     ] {
-        let answer = match client.read(stale(from, to)).await {
+        let response = match client.read(stale(from, to)).await {
             Ok(stream) => Ok(read_all(stream.into_inner()).await.unwrap().len()),
             Err(status) => Err((status.code(), reason_of(&status).unwrap())),
         };
         assert_eq!(
-            answer,
+            response,
             expected.map_err(|(code, reason)| (code, reason.to_owned())),
             "{from}..={to}"
         );
@@ -197,7 +197,7 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
 #[test_support::test]
 async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let mut client = program.operation_log().await;
     let now = WatchRequest {
         until_current: true,
@@ -210,7 +210,7 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
     );
 
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(3);
+    let log = MockNodeLog::numbered(3);
     node.feed(&log.0, 1).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let mut other = client.clone();
@@ -219,7 +219,7 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
         watch_until(&mut stream, u64::MAX).await
     });
     // The leader has committed 3, and this replicator learns that later.
-    node.answer_read_index(Some(3)).await;
+    node.serve_read_index(Some(3)).await;
     node.feed(&[], 2).await;
     node.feed(&[], 3).await;
     assert_eq!(watch.await.unwrap(), [1, 2, 3]);
@@ -230,7 +230,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--watchers-max", "128"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::of((0..64).map(|_| vec![1; 256 << 10]));
+    let log = MockNodeLog::of((0..64).map(|_| vec![1; 256 << 10]));
     let end = log.0.len() as u64;
     // Calls on a connection share its flow control, so the client that reads has its own connection.
     let mut reads = program
@@ -242,13 +242,13 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
         .into_inner();
     let mut client = program.operation_log().await;
     let mut watches = Vec::new();
-    let refused = loop {
+    let rejected = loop {
         match client.watch(WatchRequest::default()).await {
             Ok(stream) => watches.push(stream.into_inner()),
             Err(status) => break status,
         }
     };
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::BACKPRESSURE));
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::BACKPRESSURE));
     let (_, metrics) = program.get("/metrics");
     assert!(
         metrics.contains(&format!("\nraft_replicator_watchers {}\n", watches.len() + 1)),
@@ -261,7 +261,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     assert_eq!(watch_until(&mut reads, end).await, (1..=end).collect::<Vec<_>>());
     // Clients that leave make room for others.
     drop((reads, watches));
-    let ended = timeout(LONG, async {
+    let ended = timeout(WAIT_TIMEOUT, async {
         loop {
             if client.watch(WatchRequest::default()).await.is_ok() {
                 return;
@@ -281,7 +281,7 @@ async fn clients_cannot_take_all_connections_from_the_node() {
         .arg(unlimited.get_program())
         .args(unlimited.get_args())
         .stdout(Stdio::piped());
-    let program = Program::spawn(limited);
+    let program = TestReplicatorProcess::spawn(limited);
     // The port has a quarter of 128 connections, and reserves an eighth of them.
     let mut idle = Vec::new();
     for _ in 0..28 {
@@ -290,10 +290,10 @@ async fn clients_cannot_take_all_connections_from_the_node() {
         idle.push(client);
     }
     let mut client = program.operation_log().await;
-    let refused = client.read(stale(1, 0)).await.unwrap_err();
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::BACKPRESSURE));
+    let rejected = client.read(stale(1, 0)).await.unwrap_err();
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::BACKPRESSURE));
     let (node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&Log::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0, 1).await;
     program.lines.wait("the execution", |lines| {
         lines.iter().any(|line| line.contains("executes op"))
     });
@@ -302,7 +302,7 @@ async fn clients_cannot_take_all_connections_from_the_node() {
 #[test_support::test]
 async fn the_grpc_health_equals_the_readiness() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", program.clients))
         .unwrap()
         .connect()
@@ -318,8 +318,8 @@ async fn the_grpc_health_equals_the_readiness() {
     let (node, _) = MockNode::start(program.clients, 1).await;
     seen.insert(watch.message().await.unwrap().unwrap().status());
     assert_eq!(program.get("/readyz").0, 503);
-    node.feed(&Log::numbered(1).0, 1).await;
-    let serving = timeout(LONG, async {
+    node.feed(&MockNodeLog::numbered(1).0, 1).await;
+    let serving = timeout(WAIT_TIMEOUT, async {
         while watch.message().await.unwrap().unwrap().status() != ServingStatus::Serving {}
     });
     serving

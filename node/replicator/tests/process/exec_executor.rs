@@ -16,18 +16,18 @@ use test_support::requirements;
 use test_support::variables::{self, SEED};
 use test_support::wait::eventually_within;
 
-use crate::mock_node::{Log, MockNode};
-use crate::program::{LONG, Program, command};
-use crate::runs::{self, Run};
+use crate::mock_node::{MockNode, MockNodeLog};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
+use crate::runs::{self, RecordedReplicatorRun};
 
 /// A replicator, with a directory for scripts and the files that they write.
-struct Pod {
+struct ExecExecutorFixture {
     directory: TempDir,
-    program: Option<Program>,
-    more: Vec<String>,
+    program: Option<TestReplicatorProcess>,
+    extra_flags: Vec<String>,
 }
 
-impl Pod {
+impl ExecExecutorFixture {
     /// Starts a replicator that runs `script` by `sh` in the directory.
     fn start(script: &str, more: &[&str]) -> Self {
         let directory = TempDir::new().unwrap();
@@ -36,7 +36,7 @@ impl Pod {
         let mut pod = Self {
             directory,
             program: None,
-            more: more.iter().map(|&word| word.to_owned()).collect(),
+            extra_flags: more.iter().map(|&word| word.to_owned()).collect(),
         };
         pod.start_replicator();
         pod
@@ -50,16 +50,16 @@ impl Pod {
     fn start_replicator(&mut self) {
         let mut command = command(&self.path("data"));
         command.args(["--executor", "exec", "--retry-backoff", "1ms..20ms"]);
-        command.args(&self.more);
+        command.args(&self.extra_flags);
         command.args(["--", "sh"]).arg(self.path("script"));
-        self.program = Some(Program::spawn(command));
+        self.program = Some(TestReplicatorProcess::spawn(command));
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    fn program(&mut self) -> &mut Program {
+    fn program(&mut self) -> &mut TestReplicatorProcess {
         self.program.as_mut().unwrap()
     }
 
@@ -76,21 +76,21 @@ impl Pod {
             .collect()
     }
 
-    async fn node(&mut self, log: &Log) -> MockNode {
+    async fn node(&mut self, log: &MockNodeLog) -> MockNode {
         MockNode::start_with(self.program().clients, log).await
     }
 }
 
 /// Waits for a condition.
 fn wait(what: &str, mut condition: impl FnMut() -> bool) {
-    eventually_within(LONG, what, || {
+    eventually_within(WAIT_TIMEOUT, what, || {
         condition().then_some(()).ok_or_else(|| "not yet".to_owned())
     });
 }
 
 #[test_support::test]
 async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
-    let mut pod = Pod::start(
+    let mut pod = ExecExecutorFixture::start(
         r#"echo "$RAFTLOG_INDEX $RAFTLOG_TERM $RAFTLOG_CLUSTER_ID $RAFTLOG_IDEMPOTENCY_KEY $RAFTLOG_NODE" >> calls
            cat > input-$RAFTLOG_INDEX
            printf 'did %s' $RAFTLOG_INDEX; echo noise >&2"#,
@@ -98,7 +98,7 @@ async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
     );
     let any_bytes: Vec<u8> = (0..=255).collect();
     let longest = vec![7; 1 << 20];
-    let log = Log::of([any_bytes.clone(), longest.clone(), b"x".to_vec()]);
+    let log = MockNodeLog::of([any_bytes.clone(), longest.clone(), b"x".to_vec()]);
     let mut node = pod.node(&log).await;
     let results = node.results(&[1, 2, 3]).await;
     let results: Vec<_> = results.iter().map(|result| &result.result[..]).collect();
@@ -118,8 +118,8 @@ async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
 
 #[test_support::test]
 async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
-    let mut pod = Pod::start("exec head -c 1000000 /dev/zero", &[]);
-    let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 3));
+    let mut pod = ExecExecutorFixture::start("exec head -c 1000000 /dev/zero", &[]);
+    let log = MockNodeLog::of(std::iter::repeat_n(vec![7; 1 << 20], 3));
     let mut node = pod.node(&log).await;
     for result in node.results(&[1, 2, 3]).await {
         assert!(
@@ -132,7 +132,7 @@ async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
 
 #[test_support::test]
 async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
-    let mut pod = Pod::start(
+    let mut pod = ExecExecutorFixture::start(
         r#"echo $RAFTLOG_INDEX >> calls
            [ -e right ] && exit 0
            times=$(grep -c "^$RAFTLOG_INDEX$" calls)
@@ -144,7 +144,7 @@ async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
            esac"#,
         &[],
     );
-    let log = Log::numbered(6);
+    let log = MockNodeLog::numbered(6);
     let mut node = pod.node(&log).await;
     let status = node.executor(|status| status.stopped).await;
     let failure = status.failure.unwrap();
@@ -167,9 +167,9 @@ async fn a_missing_command_is_reported_and_retried() {
     let mut command = command(&directory.path().join("data"));
     command.args(["--executor", "exec", "--retry-backoff", "1ms..20ms", "--"]);
     command.arg(&missing);
-    let program = Program::spawn(command);
+    let program = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&Log::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0, 1).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(why.contains("cannot run") && why.contains("missing"), "{why}");
@@ -181,7 +181,7 @@ async fn a_missing_command_is_reported_and_retried() {
 
 /// Starts more processes than a command should: one in the background, and others that leave its process group and
 /// session and lose their parent.
-const FAMILY: &str = r#"echo $$ >> pids
+const PROCESS_TREE_SCRIPT: &str = r#"echo $$ >> pids
    sleep 1000 & echo $! >> pids
    setsid sh -c 'sleep 1000 & echo $! >> pids; echo $$ >> pids; exit' &
    setsid sh -c '(trap "" TERM HUP; echo $$ > /dev/null; exec sleep 1000) & echo $! >> pids'
@@ -192,13 +192,13 @@ async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_r
     // Each run checks whether a process of an earlier run still exists.
     let script = format!(
         r"for pid in $(cat pids); do kill -0 $pid 2>> /dev/null && echo $pid >> overlaps; done
-           {FAMILY}
+           {PROCESS_TREE_SCRIPT}
            echo this takes long >&2
            [ $(wc -l < pids) -lt 15 ] && sleep 1000
            exit 0"
     );
-    let mut pod = Pod::start(&script, &["--attempt-timeout", "1s"]);
-    let mut node = pod.node(&Log::numbered(1)).await;
+    let mut pod = ExecExecutorFixture::start(&script, &["--attempt-timeout", "1s"]);
+    let mut node = pod.node(&MockNodeLog::numbered(1)).await;
     let expected = "it is killed, as it has not ended within 1s: this takes long";
     let is_told = |status: &ExecutorStatus| status.failure.as_ref().is_some_and(|it| it.message == expected);
     node.executor(is_told).await;
@@ -212,12 +212,12 @@ async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_r
 
 #[test_support::test]
 async fn processes_of_a_command_end_with_the_replicator() {
-    let script = format!("{FAMILY}\nsleep 1000");
+    let script = format!("{PROCESS_TREE_SCRIPT}\nsleep 1000");
     for lines in [false, true] {
         for end in ["-TERM", "-KILL", "guard"] {
             let more: &[&str] = if lines { &["--exec-mode", "lines"] } else { &[] };
-            let mut pod = Pod::start(&script, more);
-            let _node = pod.node(&Log::numbered(1)).await;
+            let mut pod = ExecExecutorFixture::start(&script, more);
+            let _node = pod.node(&MockNodeLog::numbered(1)).await;
             wait("all processes of the command", || pod.numbers("pids").len() == 5);
             let program = pod.program.take().unwrap();
             let id = program.id();
@@ -258,17 +258,17 @@ async fn a_replicator_that_is_process_1_leaves_no_zombies() {
     outer
         .stdin(std::process::Stdio::null())
         .stdout(std::process::Stdio::piped());
-    let program = Program::spawn(outer);
+    let program = TestReplicatorProcess::spawn(outer);
     let replicator = children(program.id())[0].0;
     let (mut node, _) = MockNode::start(program.clients, 30).await;
-    node.feed(&Log::numbered(30).0, 30).await;
+    node.feed(&MockNodeLog::numbered(30).0, 30).await;
     node.progress(|progress| progress.executed_index == 30).await;
     let left = children(replicator);
     assert!(left.is_empty(), "{left:?}");
 }
 
-/// Answers each line as documented, unless the function `act` does something else.
-const LINES: &str = r#"echo $$ >> starts
+/// Responds to each line as documented, unless the function `act` does something else.
+const LINES_SCRIPT: &str = r#"echo $$ >> starts
    answer() { echo "{\"index\":$1,\"ok\":true,\"result\":\"$(printf 'did %s' $1 | base64)\"}"; }
    while read -r line; do
      index=${line#*\"index\":}; index=${index%%,*}
@@ -279,13 +279,13 @@ const LINES: &str = r#"echo $$ >> starts
 "#;
 
 fn script(act: &str) -> String {
-    format!("act() {{\n index=${{1%-*}}\n case $1 in\n{act}\n *) answer $index;;\n esac\n}}\n{LINES}")
+    format!("act() {{\n index=${{1%-*}}\n case $1 in\n{act}\n *) answer $index;;\n esac\n}}\n{LINES_SCRIPT}")
 }
 
 #[test_support::test]
 async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
-    let mut pod = Pod::start_lines(&script(""), &[]);
-    let mut log = Log::of([&b"\x00\xff\n"[..], b"two", b"three"]);
+    let mut pod = ExecExecutorFixture::start_lines(&script(""), &[]);
+    let mut log = MockNodeLog::of([&b"\x00\xff\n"[..], b"two", b"three"]);
     let mut node = pod.node(&log).await;
     let results = node.results(&[1, 2, 3]).await;
     let results: Vec<_> = results.iter().map(|result| &result.result[..]).collect();
@@ -330,11 +330,11 @@ async fn after_any_failure_a_new_process_starts_with_the_unanswered_operation() 
        7-1) answer 7; answer 7;;
        9-1) kill -9 $$;;
        10-1) head -c 3000000 /dev/zero | tr '\0' x; echo;;"#;
-    let mut pod = Pod::start_lines(&script(act), &["--attempt-timeout", "1s"]);
-    let mut node = pod.node(&Log::numbered(12)).await;
+    let mut pod = ExecExecutorFixture::start_lines(&script(act), &["--attempt-timeout", "1s"]);
+    let mut node = pod.node(&MockNodeLog::numbered(12)).await;
     node.progress(|progress| progress.executed_index == 12).await;
     let calls = pod.numbers("calls");
-    let all = Run {
+    let all = RecordedReplicatorRun {
         recorded_before: 0,
         executed_before: 0,
         indexes: calls.clone(),
@@ -359,15 +359,15 @@ async fn after_any_failure_a_new_process_starts_with_the_unanswered_operation() 
     assert!(pod.numbers("starts")[..7].iter().all(|pid| !is_running(*pid)));
 }
 
-/// An answer above 1 MiB used to be an error, so that the operation was executed again and again.
+/// A response above 1 MiB must not be an error, or the operation would be executed again and again.
 #[test_support::test]
 async fn an_answer_of_any_length_ends_its_operation() {
     let act = r#"1-*) printf '{"result":"'; head -c 3000000 /dev/zero | base64 -w 0; echo '","ok":true,"index":1}';;
        2-*) printf '{"index":2,"ok":true,"trace":[0'; yes ,1 | head -n 2000000 | tr -d '\n'; echo ']}';;
        3-*) printf '{"index":3,"retry":false,"error":"no such account: '; yes 'é' | head -n 2000000 | tr -d '\n'; echo '"}';;
        4-*) printf '{"index":4,"ok":true'; yes ',"a":1' | head -n 400000 | tr -d '\n'; echo '}';;"#;
-    let mut pod = Pod::start_lines(&script(act), &["--on-failure", "skip"]);
-    let mut node = pod.node(&Log::numbered(5)).await;
+    let mut pod = ExecExecutorFixture::start_lines(&script(act), &["--on-failure", "skip"]);
+    let mut node = pod.node(&MockNodeLog::numbered(5)).await;
     let results = node.results(&[1, 2, 3, 4, 5]).await;
     assert!(results[0].result == vec![0; RESULT_BYTES_MAX]);
     let available: Vec<_> = results.iter().map(|result| result.available).collect();
@@ -386,8 +386,8 @@ async fn an_answer_of_any_length_ends_its_operation() {
 #[test_support::test]
 async fn a_process_that_outlives_a_killed_guard_does_not_block_execution() {
     let act = r"2-1) setsid sh -c 'echo $$ > left; exec sleep 600' & while [ ! -s left ]; do :; done; kill -KILL $PPID; sleep 600;;";
-    let mut pod = Pod::start_lines(&script(act), &[]);
-    let mut node = pod.node(&Log::numbered(3)).await;
+    let mut pod = ExecExecutorFixture::start_lines(&script(act), &[]);
+    let mut node = pod.node(&MockNodeLog::numbered(3)).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(pod.numbers("calls"), [1, 2, 2, 3]);
     let left = pod.numbers("left")[0];
@@ -400,8 +400,8 @@ async fn a_skipped_operation_is_recorded_with_the_error_of_the_process() {
     let act = r#"2-*) echo "{\"index\":2,\"error\":\"no such account\",\"retry\":false}";;
        3-*) echo out of luck >&2; exit 4;;"#;
     let more = ["--on-failure", "skip", "--attempts-max", "2"];
-    let mut pod = Pod::start_lines(&script(act), &more);
-    let mut node = pod.node(&Log::numbered(4)).await;
+    let mut pod = ExecExecutorFixture::start_lines(&script(act), &more);
+    let mut node = pod.node(&MockNodeLog::numbered(4)).await;
     node.progress(|progress| progress.executed_index == 4).await;
     assert_eq!(pod.numbers("calls"), [1, 2, 3, 3, 4]);
     let letters = fs::read_to_string(pod.path("data/dead-letters.jsonl")).unwrap();
@@ -428,12 +428,12 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         // Each run of the replicator has its own file.
         let act = "*) echo $index >> calls-$(cat run); answer $index;;";
         let mut pod = if lines {
-            Pod::start_lines(&script(act), &[])
+            ExecExecutorFixture::start_lines(&script(act), &[])
         } else {
-            Pod::start("echo $RAFTLOG_INDEX >> calls-$(cat run)", &[])
+            ExecExecutorFixture::start("echo $RAFTLOG_INDEX >> calls-$(cat run)", &[])
         };
         let count = if lines { 500 } else { 200 };
-        let log = Log::numbered(count);
+        let log = MockNodeLog::numbered(count);
         let mut executed_before = Vec::new();
         let mut recorded_before = vec![0];
         for run in 0..6 {
@@ -462,10 +462,10 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
                 wait("the end of the guard", || !is_running(guard));
             }
         }
-        let runs: Vec<Run> = executed_before
+        let runs: Vec<RecordedReplicatorRun> = executed_before
             .iter()
             .enumerate()
-            .map(|(run, &executed_before)| Run {
+            .map(|(run, &executed_before)| RecordedReplicatorRun {
                 recorded_before: recorded_before[run],
                 executed_before,
                 indexes: pod.numbers(&format!("calls-{run}")),

@@ -9,15 +9,15 @@ use raftlog_proto::v1::{Start, start};
 use tonic::Code;
 use tonic::transport::{Endpoint, Uri};
 
-use crate::mock_node::{Identity, Log, MockNode, NODE_1};
-use crate::program::{Program, command, executed};
+use crate::mock_node::{MockNode, MockNodeIdentity, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, command, executed};
 
 #[test_support::test]
 async fn an_operation_prints_its_lines_in_order() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::of(["operation-1"]);
+    let log = MockNodeLog::of(["operation-1"]);
     node.feed(&log.0, 0).await;
     node.progress(|progress| progress.last_index == 1).await;
     node.feed(&[], 1).await;
@@ -45,11 +45,11 @@ async fn an_operation_prints_its_lines_in_order() {
 async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations() {
     const BATCH: usize = 500;
     let directory = tempfile::tempdir().unwrap();
-    let log = Log::numbered(20_000);
+    let log = MockNodeLog::numbered(20_000);
     let mut history = Vec::new();
     let mut durable = 0;
     for life in 0..5 {
-        let program = Program::start(directory.path());
+        let program = TestReplicatorProcess::start(directory.path());
         let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
         let last = position.last.unwrap();
         let commit = position.commit.unwrap();
@@ -70,7 +70,7 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
             .durable_executed_index;
         history.last_mut().unwrap().1 = executed(&program.kill());
     }
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
     let had = usize::try_from(position.last.unwrap().index).unwrap();
     for batch in log.0[had..].chunks(BATCH) {
@@ -101,9 +101,9 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
 #[test_support::test]
 async fn a_stopped_replicator_repeats_no_operation() {
     let directory = tempfile::tempdir().unwrap();
-    let mut program = Program::start(directory.path());
+    let mut program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(3_000);
+    let log = MockNodeLog::numbered(3_000);
     node.feed(&log.0, 2_999).await;
     node.progress(|progress| progress.executed_index > 0).await;
     let status = program.terminate();
@@ -112,7 +112,7 @@ async fn a_stopped_replicator_repeats_no_operation() {
     assert_eq!(reason_of(&stopped).as_deref(), Some(reason::STOPPING));
     let printed = executed(&program.lines.all());
     drop(program);
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (_node, position) = MockNode::start(program.clients, 0).await;
     assert_eq!(position.last.unwrap().index, 3_000);
     assert_eq!(position.executed.unwrap().index, printed.len() as u64);
@@ -125,25 +125,25 @@ async fn a_stopped_replicator_repeats_no_operation() {
 #[test_support::test]
 async fn another_cluster_and_another_node_are_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     assert_eq!(
         program.get("/readyz"),
         (503, "waiting for node 1 to connect; executor log\n".to_owned())
     );
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&Log::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0, 3).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(program.get("/readyz").0, 200);
     drop(node);
     for (identity, expected) in [
         (
-            Identity {
+            MockNodeIdentity {
                 cluster_id: 0xc2,
                 ..NODE_1
             },
             reason::WRONG_CLUSTER,
         ),
-        (Identity { node: 2, ..NODE_1 }, reason::WRONG_MEMBER),
+        (MockNodeIdentity { node: 2, ..NODE_1 }, reason::WRONG_MEMBER),
     ] {
         let status = MockNode::open(program.clients, identity).await.ended().await;
         assert_eq!(status.code(), Code::FailedPrecondition);
@@ -151,7 +151,7 @@ async fn another_cluster_and_another_node_are_refused() {
     }
     let mut stray = MockNode::open(
         program.clients,
-        Identity {
+        MockNodeIdentity {
             cluster_id: 0xc2,
             ..NODE_1
         },
@@ -162,15 +162,15 @@ async fn another_cluster_and_another_node_are_refused() {
         lines.iter().any(|line| line.contains(status.message()))
     });
     for identity in [
-        Identity {
+        MockNodeIdentity {
             cluster_id: 0,
             ..NODE_1
         },
-        Identity {
+        MockNodeIdentity {
             member_id: 0,
             ..NODE_1
         },
-        Identity { node: 0, ..NODE_1 },
+        MockNodeIdentity { node: 0, ..NODE_1 },
     ] {
         let status = MockNode::open(program.clients, identity).await.ended().await;
         assert_eq!(reason_of(&status).as_deref(), Some(reason::INVALID_REQUEST));
@@ -178,7 +178,7 @@ async fn another_cluster_and_another_node_are_refused() {
     // A new member of the same cluster continues where the old member was.
     let mut new = MockNode::open(
         program.clients,
-        Identity {
+        MockNodeIdentity {
             member_id: 0x12,
             ..NODE_1
         },
@@ -190,12 +190,12 @@ async fn another_cluster_and_another_node_are_refused() {
 #[test_support::test]
 async fn a_new_stream_replaces_the_previous_stream() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut old, _) = MockNode::start(program.clients, 0).await;
     let (mut new, _) = MockNode::start(program.clients, 0).await;
     let status = old.ended().await;
     assert_eq!(reason_of(&status).as_deref(), Some(reason::REPLACED));
-    new.feed(&Log::numbered(1).0, 1).await;
+    new.feed(&MockNodeLog::numbered(1).0, 1).await;
     new.progress(|progress| progress.executed_index == 1).await;
 }
 
@@ -206,13 +206,13 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
         let mut command = command(directory.path());
         let errors = tempfile::NamedTempFile::new().unwrap();
         command.stderr(Stdio::from(errors.reopen().unwrap()));
-        let mut program = Program::spawn(command);
+        let mut program = TestReplicatorProcess::spawn(command);
         let (mut node, position) = MockNode::start(program.clients, 0).await;
         if wrong {
-            node.feed(&Log::numbered(2).0, 2).await;
+            node.feed(&MockNodeLog::numbered(2).0, 2).await;
             node.progress(|progress| progress.durable_executed_index == 2)
                 .await;
-            let mut other = Log::of(["another-1", "another-2"]);
+            let mut other = MockNodeLog::of(["another-1", "another-2"]);
             other.push("another-3");
             node.feed(&other.0[2..], 2).await;
         } else {
@@ -223,7 +223,7 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
                 attributes_from: 0,
                 snapshot_follows: false,
             };
-            node.say(Message::Start(cut)).await;
+            node.send(Message::Start(cut)).await;
         }
         let status = program.wait();
         assert_eq!(status.code(), Some(1));
@@ -237,10 +237,10 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
 #[test_support::test]
 async fn a_blocked_stdout_delays_only_execution() {
     let directory = tempfile::tempdir().unwrap();
-    let (program, held_up) = Program::start_held_up(command(directory.path()));
+    let (program, held_up) = TestReplicatorProcess::start_with_blocked_stdout(command(directory.path()));
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     // More lines than fit into the pipe, the queues and the executor.
-    let log = Log::of((0..30_000).map(|index| format!("{index:0>200}")));
+    let log = MockNodeLog::of((0..30_000).map(|index| format!("{index:0>200}")));
     for batch in log.0.chunks(1_000) {
         node.feed(batch, batch.last().unwrap().index).await;
     }
@@ -248,9 +248,9 @@ async fn a_blocked_stdout_delays_only_execution() {
     let progress = node.progress(|progress| progress.commit_index == end).await;
     assert!(progress.executed_index < end);
     assert_eq!(program.get("/readyz").0, 200, "execution does not count");
-    let answer = node.query(1, "last").await;
+    let response = node.query(1, "last").await;
     assert!(
-        answer.refused.is_none() && answer.index < end,
+        response.refused.is_none() && response.index < end,
         "queries do not wait for it"
     );
     drop(held_up);
@@ -274,7 +274,7 @@ async fn a_node_can_connect_over_a_unix_socket() {
     command
         .arg("--replicate-listen")
         .arg(format!("unix://{}", socket.display()));
-    let mut program = Program::spawn(command);
+    let mut program = TestReplicatorProcess::spawn(command);
     let connect = {
         let socket = socket.clone();
         tower::service_fn(move |_: Uri| {
@@ -293,7 +293,7 @@ async fn a_node_can_connect_over_a_unix_socket() {
     let mut node = MockNode::open_on(channel, NODE_1).await;
     assert_eq!(node.position().await.cluster_id, 0);
     // The port for clients does not have the service in this case.
-    let status = MockNode::refused(program.clients).await;
+    let status = MockNode::rejected(program.clients).await;
     assert_eq!(status.code(), Code::Unimplemented);
     assert_eq!(program.terminate().code(), Some(0));
     assert!(!socket.exists());

@@ -10,20 +10,20 @@ use raftlog_proto::v1::{LoggedOperation, SnapshotKept, WatchRequest, WatchRespon
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
-use crate::mock_node::{Identity, Log, MockNode, NODE_1};
-use crate::program::{LONG, Program, command};
+use crate::mock_node::{MockNode, MockNodeIdentity, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 
 const MIB: usize = 1 << 20;
 
 /// Starts a replicator with additional flags.
-pub(crate) fn start(directory: &Path, flags: &[&str]) -> Program {
+pub(crate) fn start(directory: &Path, flags: &[&str]) -> TestReplicatorProcess {
     let mut command = command(directory);
     command.args(flags);
-    Program::spawn(command)
+    TestReplicatorProcess::spawn(command)
 }
 
 /// Feeds further operations of 1 MiB, and reports that snapshots contain them.
-pub(crate) async fn feed(node: &mut MockNode, log: &mut Log, operations: usize) {
+pub(crate) async fn feed(node: &mut MockNode, log: &mut MockNodeLog, operations: usize) {
     for _ in 0..operations {
         log.push(vec![u8::try_from(log.0.len() % 251).unwrap(); MIB]);
         let last = log.0.last().unwrap().clone();
@@ -32,11 +32,11 @@ pub(crate) async fn feed(node: &mut MockNode, log: &mut Log, operations: usize) 
     let index = log.0.len() as u64;
     node.progress(|progress| progress.durable_executed_index == index)
         .await;
-    node.say(Message::SnapshotKept(SnapshotKept { index })).await;
+    node.send(Message::SnapshotKept(SnapshotKept { index })).await;
 }
 
 pub(crate) async fn watch(
-    program: &Program,
+    program: &TestReplicatorProcess,
     request: WatchRequest,
 ) -> Result<Streaming<WatchResponse>, Status> {
     let client = program.operation_log().await;
@@ -51,7 +51,7 @@ pub(crate) fn from(from_index: u64) -> WatchRequest {
     }
 }
 
-pub(crate) fn behind(resume_token: &str) -> WatchRequest {
+pub(crate) fn resume_after(resume_token: &str) -> WatchRequest {
     WatchRequest {
         resume_token: resume_token.to_owned(),
         ..WatchRequest::default()
@@ -59,7 +59,7 @@ pub(crate) fn behind(resume_token: &str) -> WatchRequest {
 }
 
 pub(crate) async fn message(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
-    let message = timeout(LONG, stream.message())
+    let message = timeout(WAIT_TIMEOUT, stream.message())
         .await
         .expect("the replicator answers");
     message.map(|message| message.expect("the watch does not end"))
@@ -83,25 +83,25 @@ pub(crate) async fn read_to(
     (all, token)
 }
 
-/// Returns the error of a watch that is refused.
-async fn refusal(program: &Program, request: WatchRequest) -> (Code, String) {
-    let refused = match watch(program, request).await {
+/// Returns the error of a watch that is rejected.
+async fn rejection(program: &TestReplicatorProcess, request: WatchRequest) -> (Code, String) {
+    let rejected = match watch(program, request).await {
         Ok(mut stream) => message(&mut stream).await.unwrap_err(),
-        Err(refused) => refused,
+        Err(rejected) => rejected,
     };
-    (refused.code(), reason_of(&refused).unwrap_or_default())
+    (rejected.code(), reason_of(&rejected).unwrap_or_default())
 }
 
 /// Returns the first index that the replicator holds.
-async fn first(program: &Program) -> u64 {
+async fn first(program: &TestReplicatorProcess) -> u64 {
     match watch(program, from(1)).await {
         Ok(_) => 1,
-        Err(refused) => first_index_of(&refused).unwrap(),
+        Err(rejected) => first_index_of(&rejected).unwrap(),
     }
 }
 
 /// Returns a value in `/metrics`.
-pub(crate) fn metric(program: &Program, name: &str) -> u64 {
+pub(crate) fn metric(program: &TestReplicatorProcess, name: &str) -> u64 {
     let (_, metrics) = program.get("/metrics");
     let value = metrics.lines().find_map(|line| {
         let value = line.strip_prefix("raftlog_replicator_")?.strip_prefix(name)?;
@@ -120,7 +120,7 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
         &["--retain-age", "1h", "--retain-operations", "1000000"],
     );
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     feed(&mut node, &mut log, OPERATIONS).await;
     let last = log.0.len() as u64;
     assert_eq!(first(&program).await, 1);
@@ -134,13 +134,13 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
     ] {
         let program = start(directory.path(), flags);
         let (mut node, _) = MockNode::start(program.clients, last).await;
-        node.say(Message::SnapshotKept(SnapshotKept { index: last }))
+        node.send(Message::SnapshotKept(SnapshotKept { index: last }))
             .await;
         node.progress(|progress| progress.executed_index == last).await;
         if is_whole {
             assert_eq!(first(&program).await, 1, "{flags:?}");
         } else {
-            let dropped = timeout(LONG, async { while first(&program).await == 1 {} });
+            let dropped = timeout(WAIT_TIMEOUT, async { while first(&program).await == 1 {} });
             dropped.await.expect("old operations are dropped");
         }
         program.kill();
@@ -155,7 +155,7 @@ async fn lag_includes_the_message_that_a_client_does_not_take() {
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let mut stalled = watch(&program, from(1)).await;
     let mut other = watch(&program, from(1)).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     for last in 1..=2 {
         feed(&mut node, &mut log, 1).await;
         read_to(other.as_mut().unwrap(), last).await;
@@ -168,7 +168,7 @@ async fn lag_includes_the_message_that_a_client_does_not_take() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(LONG, caught_up).await.expect("all is sent");
+    timeout(WAIT_TIMEOUT, caught_up).await.expect("all is sent");
 }
 
 #[test_support::test]
@@ -181,10 +181,10 @@ async fn a_wall_clock_that_races_ahead_drops_no_operations() {
         ("FAKETIME", "+0 x1000"),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
     ]);
-    let program = Program::spawn(command);
+    let program = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     // More than a segment.
-    feed(&mut node, &mut Log::default(), 70).await;
+    feed(&mut node, &mut MockNodeLog::default(), 70).await;
     let dropped = async {
         let mut rhythm = tokio::time::interval(Duration::from_millis(200));
         while first(&program).await == 1 {
@@ -206,7 +206,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
         others.push(watch(&program, from(1)).await.unwrap());
     }
     assert_eq!(metric(&program, "watchers"), 10);
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     let mut seen = 0;
     // Continues until the log has dropped the next operation of the stalled watch. The size of segments depends on the
     // volume.
@@ -259,17 +259,17 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let mut again = watch(&program, from(first)).await.unwrap();
     assert_eq!(read_to(&mut again, seen).await.0.len() as u64, seen + 1 - first);
     // The highest memory so far. Operations that a watch does not read are not kept in memory.
-    let most = program.most_memory();
+    let most = program.peak_memory();
     assert!(most < 160 * MIB as u64, "{most} bytes");
 }
 
 #[test_support::test]
 async fn a_watch_resumes_after_its_token_at_any_replicator() {
-    let log = Log::numbered(40);
+    let log = MockNodeLog::numbered(40);
     let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let programs = directories
         .each_ref()
-        .map(|directory| Program::start(directory.path()));
+        .map(|directory| TestReplicatorProcess::start(directory.path()));
     let [one, other] = &programs;
     let (node, _) = MockNode::start(one.clients, 0).await;
     node.feed(&log.0, 20).await;
@@ -277,10 +277,10 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let (_, token) = read_to(&mut stream, 20).await;
     assert!(token.len() <= 64, "{token}");
     // Watches resume at once, also at a replicator that has no operation yet, and then fewer than were read.
-    let mut early = watch(other, behind(&token)).await.unwrap();
+    let mut early = watch(other, resume_after(&token)).await.unwrap();
     let (other_node, _) = MockNode::start(other.clients, 0).await;
     other_node.feed(&log.0, 10).await;
-    let mut same = watch(one, behind(&token)).await.unwrap();
+    let mut same = watch(one, resume_after(&token)).await.unwrap();
     node.feed(&[], 40).await;
     other_node.feed(&[], 20).await;
     other_node.feed(&[], 40).await;
@@ -292,7 +292,7 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let now = WatchRequest {
         until_current: true,
         allow_stale: true,
-        ..behind(&token)
+        ..resume_after(&token)
     };
     let mut now = watch(one, now).await.unwrap();
     assert_eq!(read_to(&mut now, 40).await.0.len(), 20);
@@ -300,17 +300,17 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
 
 #[test_support::test]
 async fn a_token_of_a_different_history_is_refused() {
-    let ours = Log::numbered(20);
-    let theirs = Log::of((0..20).map(|index| format!("other-{index}")));
+    let ours = MockNodeLog::numbered(20);
+    let theirs = MockNodeLog::of((0..20).map(|index| format!("other-{index}")));
     let directory = tempfile::tempdir().unwrap();
     let token = {
-        let program = Program::start(directory.path());
+        let program = TestReplicatorProcess::start(directory.path());
         let (node, _) = MockNode::start(program.clients, 0).await;
         node.feed(&ours.0, 20).await;
         let mut stream = watch(&program, from(1)).await.unwrap();
         read_to(&mut stream, 20).await.1
     };
-    let another = Identity {
+    let another = MockNodeIdentity {
         cluster_id: 0xc2,
         ..NODE_1
     };
@@ -327,7 +327,7 @@ async fn a_token_of_a_different_history_is_refused() {
             20,
             (Code::FailedPrecondition, reason::WRONG_CLUSTER),
         ),
-        // It is refused once the operation is known.
+        // It is rejected once the operation is known.
         (
             NODE_1,
             &theirs,
@@ -336,26 +336,26 @@ async fn a_token_of_a_different_history_is_refused() {
         ),
     ] {
         let directory = tempfile::tempdir().unwrap();
-        let program = Program::start(directory.path());
+        let program = TestReplicatorProcess::start(directory.path());
         let (node, _) = MockNode::start_as(program.clients, identity, 0).await;
         node.feed(&log.0, held).await;
         read_to(&mut watch(&program, from(1)).await.unwrap(), held).await;
-        let refused = refusal(&program, behind(&token));
-        let (refused, ()) = tokio::join!(refused, node.feed(&[], 20));
-        assert_eq!(refused, (expected.0, expected.1.to_owned()), "{held}");
+        let rejected = rejection(&program, resume_after(&token));
+        let (rejected, ()) = tokio::join!(rejected, node.feed(&[], 20));
+        assert_eq!(rejected, (expected.0, expected.1.to_owned()), "{held}");
     }
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let invalid = (Code::InvalidArgument, reason::INVALID_REQUEST.to_owned());
     for request in [
-        behind("x"),
-        behind(&token[1..]),
-        behind(&"1".repeat(100_000)),
+        resume_after("x"),
+        resume_after(&token[1..]),
+        resume_after(&"1".repeat(100_000)),
         WatchRequest {
             from_index: 1,
-            ..behind(&token)
+            ..resume_after(&token)
         },
     ] {
-        assert_eq!(refusal(&program, request).await, invalid);
+        assert_eq!(rejection(&program, request).await, invalid);
     }
 }
 
@@ -364,7 +364,7 @@ async fn a_token_before_a_dropped_operation_is_refused_with_the_first_held_index
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     let mut stream = watch(&program, from(1)).await.unwrap();
     let mut tokens = Vec::new();
     while first(&program).await < 3 {
@@ -379,14 +379,14 @@ async fn a_token_before_a_dropped_operation_is_refused_with_the_first_held_index
     let at = usize::try_from(first).unwrap();
     // Tokens of operations before a dropped operation, and of operations before a held operation.
     for token in [&tokens[at - 3], &tokens[0]] {
-        let refused = watch(&program, behind(token)).await.unwrap_err();
+        let rejected = watch(&program, resume_after(token)).await.unwrap_err();
         assert_eq!(
-            (refused.code(), first_index_of(&refused)),
+            (rejected.code(), first_index_of(&rejected)),
             (Code::OutOfRange, Some(first))
         );
     }
     for (token, expected) in [(&tokens[at - 2], first), (&tokens[at - 1], first + 1)] {
-        let mut goes_on = watch(&program, behind(token)).await.unwrap();
+        let mut goes_on = watch(&program, resume_after(token)).await.unwrap();
         assert_eq!(message(&mut goes_on).await.unwrap().operations[0].index, expected);
     }
 }

@@ -7,23 +7,23 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy_bidire
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::http_executor::{certified, start};
-use crate::mock_endpoint::{Act, Endpoint};
-use crate::mock_node::{Log, MockNode};
-use crate::program::{Program, command, output};
+use crate::mock_endpoint::{MockEndpointAction, MockExecutorEndpoint};
+use crate::mock_node::{MockNode, MockNodeLog};
+use crate::program::{TestReplicatorProcess, command, output};
 
 /// A new connection resolves the name again, so it reaches the server that has replaced a retired one.
 #[test_support::test]
 async fn each_retry_uses_a_new_connection() {
-    let endpoint = Endpoint::new(|index, times| match (index, times) {
-        (2, 1) => Act::status(503),
-        (2, 2) => Act::status(421),
-        (2, 3) => Act::Answer(413, "Retry-After: 0\r\n", Vec::new()),
-        _ => Act::status(200),
+    let endpoint = MockExecutorEndpoint::new(|index, times| match (index, times) {
+        (2, 1) => MockEndpointAction::status(503),
+        (2, 2) => MockEndpointAction::status(421),
+        (2, 3) => MockEndpointAction::Respond(413, "Retry-After: 0\r\n", Vec::new()),
+        _ => MockEndpointAction::status(200),
     });
     let serving = endpoint.serve(None);
     let directory = TempDir::new().unwrap();
     let program = start(directory.path(), &serving.url(), &[]);
-    let mut node = MockNode::start_with(program.clients, &Log::numbered(3)).await;
+    let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(3)).await;
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(endpoint.indexes(), [1, 2, 2, 2, 2, 3]);
     assert_eq!(endpoint.state().connections, 4);
@@ -32,13 +32,14 @@ async fn each_retry_uses_a_new_connection() {
 /// Only the proxy knows the endpoint's name.
 #[test_support::test]
 async fn a_proxy_gets_http_requests_with_its_credentials() {
-    let proxy = Endpoint::new(|_, times| Act::status(if times == 1 { 407 } else { 200 }));
+    let proxy =
+        MockExecutorEndpoint::new(|_, times| MockEndpointAction::status(if times == 1 { 407 } else { 200 }));
     let serving = proxy.serve(None);
     let directory = TempDir::new().unwrap();
     let proxy_url = format!("http://user:pass%2Fword@{}", serving.address);
     let url = "http://receiver.invalid/operations";
     let program = start(directory.path(), url, &["--http-proxy", &proxy_url]);
-    let mut node = MockNode::start_with(program.clients, &Log::numbered(1)).await;
+    let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(1)).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let headers = proxy.state().calls[1].headers.clone();
     assert_eq!(headers["host"], "receiver.invalid");
@@ -48,7 +49,7 @@ async fn a_proxy_gets_http_requests_with_its_credentials() {
 
 #[test_support::test]
 async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
-    let endpoint = Endpoint::new(|_, _| Act::status(200));
+    let endpoint = MockExecutorEndpoint::new(|_, _| MockEndpointAction::status(200));
     let (tls, authority) = certified("receiver.invalid");
     let serving = endpoint.serve_tls(tls);
     let directory = TempDir::new().unwrap();
@@ -60,8 +61,8 @@ async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
     let more = ["--http-proxy", &proxy_url, "--http-ca", ca.to_str().unwrap()];
     let url = "https://receiver.invalid/operations";
     let program = start(&directory.path().join("data"), url, &more);
-    let mut node = MockNode::start_with(program.clients, &Log::numbered(2)).await;
-    let answer = async |status: &str| {
+    let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(2)).await;
+    let response = async |status: &str| {
         let mut stream = BufReader::new(proxy.accept().await.unwrap().0);
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -73,14 +74,14 @@ async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
         stream.write_all(line.as_bytes()).await.unwrap();
         stream
     };
-    answer("407 No").await;
+    response("407 No").await;
     let failure = node.executor(|status| status.failure.is_some()).await.failure;
     let why = failure.unwrap().message;
     assert!(
         why.contains(&format!("through the proxy http://{address}/")),
         "{why}"
     );
-    let mut tunnel = answer("200 OK").await;
+    let mut tunnel = response("200 OK").await;
     let mut onward = TcpStream::connect(serving.address).await.unwrap();
     tokio::spawn(async move { copy_bidirectional(&mut tunnel, &mut onward).await });
     node.progress(|progress| progress.executed_index == 2).await;
@@ -93,13 +94,13 @@ async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
 
 #[test_support::test]
 async fn no_secret_of_the_url_reaches_log_status_or_dead_letters() {
-    let endpoint = Endpoint::new(|index, times| match (index, times) {
-        (1, 1) => Act::Answer(404, "", b"Cannot POST /operations/path-s3cret".to_vec()),
-        (1, 2) => Act::Close,
-        (1, _) => Act::status(200),
-        (2, _) => Act::Answer(308, "Location: /operations/path-s3cret/\r\n", Vec::new()),
-        (3, _) => Act::Answer(400, "", b"path-s3cret or word-s3cret is wrong".to_vec()),
-        _ => Act::status(503),
+    let endpoint = MockExecutorEndpoint::new(|index, times| match (index, times) {
+        (1, 1) => MockEndpointAction::Respond(404, "", b"Cannot POST /operations/path-s3cret".to_vec()),
+        (1, 2) => MockEndpointAction::Close,
+        (1, _) => MockEndpointAction::status(200),
+        (2, _) => MockEndpointAction::Respond(308, "Location: /operations/path-s3cret/\r\n", Vec::new()),
+        (3, _) => MockEndpointAction::Respond(400, "", b"path-s3cret or word-s3cret is wrong".to_vec()),
+        _ => MockEndpointAction::status(503),
     });
     let serving = endpoint.serve(None);
     let directory = TempDir::new().unwrap();
@@ -110,8 +111,8 @@ async fn no_secret_of_the_url_reaches_log_status_or_dead_letters() {
     let mut command = command(directory.path());
     command.args(["--executor", "http", "--on-failure", "skip"]);
     command.env("REPLICATOR_HTTP_URL", url).env("RUST_LOG", "debug");
-    let program = Program::spawn(command);
-    let mut node = MockNode::start_with(program.clients, &Log::numbered(4)).await;
+    let program = TestReplicatorProcess::spawn(command);
+    let mut node = MockNode::start_with(program.clients, &MockNodeLog::numbered(4)).await;
     node.executor(|status| status.failure.as_ref().is_some_and(|it| it.index == 4))
         .await;
     let mut told = ["/status", "/readyz", "/metrics"]

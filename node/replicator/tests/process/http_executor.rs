@@ -21,54 +21,54 @@ use tempfile::TempDir;
 use test_support::variables::{self, SEED};
 use tokio_rustls::TlsAcceptor;
 
-use crate::mock_endpoint::{Act, Endpoint, Serving};
-use crate::mock_node::{Log, MockNode};
+use crate::mock_endpoint::{MockEndpointAction, MockEndpointServer, MockExecutorEndpoint};
+use crate::mock_node::{MockNode, MockNodeLog};
 use crate::on_leader::{follows, leads};
-use crate::program::{Program, command};
-use crate::runs::{self, Run};
+use crate::program::{TestReplicatorProcess, command};
+use crate::runs::{self, RecordedReplicatorRun};
 
 /// Starts a replicator with short waits between attempts.
-pub(crate) fn start(directory: &Path, url: &str, more: &[&str]) -> Program {
+pub(crate) fn start(directory: &Path, url: &str, more: &[&str]) -> TestReplicatorProcess {
     let mut command = command(directory);
     command.args(["--executor", "http", "--http-url", url]);
     if !more.contains(&"--retry-backoff") {
         command.args(["--retry-backoff", "1ms..20ms"]);
     }
     command.args(more);
-    Program::spawn(command)
+    TestReplicatorProcess::spawn(command)
 }
 
-fn is_done(_: u64, _: usize) -> Act {
-    Act::status(200)
+fn is_done(_: u64, _: usize) -> MockEndpointAction {
+    MockEndpointAction::status(200)
 }
 
 /// An endpoint, and the replicator that calls it.
-struct Pod {
+struct HttpExecutorFixture {
     directory: TempDir,
-    endpoint: Endpoint,
-    serving: Option<Serving>,
+    endpoint: MockExecutorEndpoint,
+    server: Option<MockEndpointServer>,
     url: String,
-    program: Program,
+    program: TestReplicatorProcess,
 }
 
-impl Pod {
-    fn start(script: impl FnMut(u64, usize) -> Act + Send + 'static, more: &[&str]) -> Self {
+impl HttpExecutorFixture {
+    fn start(script: impl FnMut(u64, usize) -> MockEndpointAction + Send + 'static, more: &[&str]) -> Self {
         let directory = TempDir::new().unwrap();
-        let endpoint = Endpoint::new(script);
+        let endpoint = MockExecutorEndpoint::new(script);
         let serving = endpoint.serve(None);
         let url = serving.url();
         let program = start(directory.path(), &url, more);
         Self {
             directory,
             endpoint,
-            serving: Some(serving),
+            server: Some(serving),
             url,
             program,
         }
     }
 
     /// Connects a node that feeds all operations of a log.
-    async fn node(&self, log: &Log) -> MockNode {
+    async fn node(&self, log: &MockNodeLog) -> MockNode {
         MockNode::start_with(self.program.clients, log).await
     }
 
@@ -86,11 +86,11 @@ impl Pod {
 
 #[test_support::test]
 async fn each_operation_is_posted_as_a_cloud_event_with_an_idempotency_key() {
-    let answer = |index: u64, _| Act::Answer(200, "", format!("did {index}").into_bytes());
-    let pod = Pod::start(answer, &[]);
+    let response = |index: u64, _| MockEndpointAction::Respond(200, "", format!("did {index}").into_bytes());
+    let pod = HttpExecutorFixture::start(response, &[]);
     let any_bytes: Vec<u8> = (0..=255).collect();
     let longest = vec![7; 1 << 20];
-    let log = Log::of([any_bytes.clone(), longest.clone(), b"x".to_vec()]);
+    let log = MockNodeLog::of([any_bytes.clone(), longest.clone(), b"x".to_vec()]);
     let mut node = pod.node(&log).await;
     let results = node.results(&[1, 2, 3]).await;
     let results: Vec<_> = results.iter().map(|result| &result.result[..]).collect();
@@ -119,8 +119,8 @@ async fn each_operation_is_posted_as_a_cloud_event_with_an_idempotency_key() {
             assert_eq!(call.headers.get(name), Some(&value), "{name}");
         }
     }
-    let refused = node.query(1, "last").await.refused.unwrap();
-    assert_eq!(refused.why(), QueryRefusal::Invalid);
+    let rejected = node.query(1, "last").await.refused.unwrap();
+    assert_eq!(rejected.why(), QueryRefusal::Invalid);
     let state = node.take_snapshot(1).await;
     assert_eq!(
         &state.data[..],
@@ -132,26 +132,26 @@ async fn each_operation_is_posted_as_a_cloud_event_with_an_idempotency_key() {
 #[test_support::test]
 async fn operations_stay_complete_and_in_order_when_the_endpoint_fails() {
     let script = |index: u64, times: usize| match (index % 12, times) {
-        (1, 1) => Act::status(503),
-        (2, 1) => Act::Answer(429, "Retry-After: 0\r\n", b"slowly\nplease".to_vec()),
-        (3, 1..=2) => Act::Close,
-        (4, 1) => Act::Hang,
-        (5, 1) => Act::Slow(Duration::from_millis(20)),
-        (6, 1) => Act::status(401),
-        (6, 2) => Act::status(403),
-        (6, 3) => Act::status(404),
-        (6, 4) => Act::status(408),
-        (7, 1) => Act::status(425),
-        (8, 1..=3) => Act::status(500),
-        (9, _) => Act::HalfBody,
-        (10, 1) => Act::Answer(502, "", vec![b'x'; 1 << 20]),
-        _ => Act::status(204),
+        (1, 1) => MockEndpointAction::status(503),
+        (2, 1) => MockEndpointAction::Respond(429, "Retry-After: 0\r\n", b"slowly\nplease".to_vec()),
+        (3, 1..=2) => MockEndpointAction::Close,
+        (4, 1) => MockEndpointAction::Hang,
+        (5, 1) => MockEndpointAction::Slow(Duration::from_millis(20)),
+        (6, 1) => MockEndpointAction::status(401),
+        (6, 2) => MockEndpointAction::status(403),
+        (6, 3) => MockEndpointAction::status(404),
+        (6, 4) => MockEndpointAction::status(408),
+        (7, 1) => MockEndpointAction::status(425),
+        (8, 1..=3) => MockEndpointAction::status(500),
+        (9, _) => MockEndpointAction::HalfBody,
+        (10, 1) => MockEndpointAction::Respond(502, "", vec![b'x'; 1 << 20]),
+        _ => MockEndpointAction::status(204),
     };
-    let pod = Pod::start(script, &["--attempt-timeout", "300ms"]);
-    let log = Log::numbered(36);
+    let pod = HttpExecutorFixture::start(script, &["--attempt-timeout", "300ms"]);
+    let log = MockNodeLog::numbered(36);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 36).await;
-    let all = Run {
+    let all = RecordedReplicatorRun {
         recorded_before: 0,
         executed_before: 0,
         indexes: pod.endpoint.indexes(),
@@ -170,8 +170,8 @@ async fn operations_stay_complete_and_in_order_when_the_endpoint_fails() {
 
 #[test_support::test]
 async fn the_replicator_connects_to_a_restarted_endpoint() {
-    let log = Log::numbered(33);
-    let mut pod = Pod::start(is_done, &[]);
+    let log = MockNodeLog::numbered(33);
+    let mut pod = HttpExecutorFixture::start(is_done, &[]);
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
     for last in [10, 21, 32] {
         for index in last - 9..=last {
@@ -179,12 +179,12 @@ async fn the_replicator_connects_to_a_restarted_endpoint() {
         }
         node.progress(|progress| progress.executed_index == last as u64)
             .await;
-        let address = pod.serving.take().unwrap().address;
+        let address = pod.server.take().unwrap().address;
         node.feed(&log.0[last..=last], last as u64 + 1).await;
         let status = node.executor(|status| status.failure.is_some()).await;
         assert!(!status.connected, "{status:?}");
         assert_eq!(status.failure.unwrap().index, last as u64 + 1);
-        pod.serving = Some(pod.endpoint.serve(Some(address)));
+        pod.server = Some(pod.endpoint.serve(Some(address)));
         node.executor(|status| status.failure.is_none() && status.connected)
             .await;
         node.progress(|progress| progress.executed_index == last as u64 + 1)
@@ -196,13 +196,13 @@ async fn the_replicator_connects_to_a_restarted_endpoint() {
 #[test_support::test]
 async fn a_long_body_is_truncated_and_an_incomplete_body_is_no_result() {
     let script = |index: u64, _| match index {
-        1 => Act::Endless,
-        2 => Act::HalfBody,
-        3 => Act::Answer(200, "", vec![b'y'; RESULT_BYTES_MAX]),
-        _ => Act::status(204),
+        1 => MockEndpointAction::Endless,
+        2 => MockEndpointAction::HalfBody,
+        3 => MockEndpointAction::Respond(200, "", vec![b'y'; RESULT_BYTES_MAX]),
+        _ => MockEndpointAction::status(204),
     };
-    let pod = Pod::start(script, &[]);
-    let mut node = pod.node(&Log::numbered(4)).await;
+    let pod = HttpExecutorFixture::start(script, &[]);
+    let mut node = pod.node(&MockNodeLog::numbered(4)).await;
     let results = node.results(&[1, 2, 3, 4]).await;
     let found: Vec<_> = results
         .iter()
@@ -222,9 +222,9 @@ async fn a_long_body_is_truncated_and_an_incomplete_body_is_no_result() {
 
 #[test_support::test]
 async fn with_parallel_delivery_the_status_does_not_quote_the_endpoint() {
-    let script = |_, _| Act::Answer(422, "", b"no such account".to_vec());
-    let pod = Pod::start(script, &["--parallel", "2"]);
-    let log = Log::numbered(1);
+    let script = |_, _| MockEndpointAction::Respond(422, "", b"no such account".to_vec());
+    let pod = HttpExecutorFixture::start(script, &["--parallel", "2"]);
+    let log = MockNodeLog::numbered(1);
     let mut node = pod.node(&log).await;
     let failure = node.executor(|status| status.stopped).await.failure.unwrap();
     assert_eq!(
@@ -243,11 +243,11 @@ async fn with_parallel_delivery_the_status_does_not_quote_the_endpoint() {
 #[test_support::test]
 async fn a_permanent_failure_stops_execution_until_a_restart() {
     let script = |index: u64, _| match index {
-        3 => Act::Answer(422, "", b"no such account\nat all".to_vec()),
-        _ => Act::status(200),
+        3 => MockEndpointAction::Respond(422, "", b"no such account\nat all".to_vec()),
+        _ => MockEndpointAction::status(200),
     };
-    let mut pod = Pod::start(script, &[]);
-    let log = Log::numbered(5);
+    let mut pod = HttpExecutorFixture::start(script, &[]);
+    let log = MockNodeLog::numbered(5);
     let mut node = pod.node(&log).await;
     let status = node.executor(|status| status.stopped).await;
     assert!(!status.connected);
@@ -273,7 +273,7 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     assert_eq!(pod.metric("raft_replicator_execution_stopped"), 1);
     // Execution stays stopped, and the replicator exits normally.
     assert!(pod.program.terminate().success());
-    pod.endpoint.follow(is_done);
+    pod.endpoint.set_script(is_done);
     pod.program = start(pod.directory.path(), &pod.url, &[]);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 5).await;
@@ -282,9 +282,9 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
 
 #[test_support::test]
 async fn execution_stops_after_the_maximum_of_attempts() {
-    let script = |index: u64, _| Act::status(if index == 2 { 500 } else { 200 });
-    let pod = Pod::start(script, &["--attempts-max", "4"]);
-    let mut node = pod.node(&Log::numbered(3)).await;
+    let script = |index: u64, _| MockEndpointAction::status(if index == 2 { 500 } else { 200 });
+    let pod = HttpExecutorFixture::start(script, &["--attempts-max", "4"]);
+    let mut node = pod.node(&MockNodeLog::numbered(3)).await;
     let status = node.executor(|status| status.stopped).await;
     assert_eq!(status.failure.unwrap().attempts, 4);
     assert_eq!(pod.endpoint.indexes(), [1, 2, 2, 2, 2]);
@@ -293,13 +293,13 @@ async fn execution_stops_after_the_maximum_of_attempts() {
 #[test_support::test]
 async fn a_skipped_operation_is_recorded_before_the_next_is_executed() {
     let script = |index: u64, _| match index {
-        2 => Act::Answer(410, "", b"nobody".to_vec()),
-        4 => Act::status(503),
-        _ => Act::status(200),
+        2 => MockEndpointAction::Respond(410, "", b"nobody".to_vec()),
+        4 => MockEndpointAction::status(503),
+        _ => MockEndpointAction::status(200),
     };
     let more = ["--on-failure", "skip", "--attempts-max", "3"];
-    let pod = Pod::start(script, &more);
-    let mut node = pod.node(&Log::numbered(5)).await;
+    let pod = HttpExecutorFixture::start(script, &more);
+    let mut node = pod.node(&MockNodeLog::numbered(5)).await;
     node.progress(|progress| progress.executed_index == 5).await;
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3, 4, 4, 4, 5]);
     let text = std::fs::read_to_string(pod.directory.path().join("dead-letters.jsonl")).unwrap();
@@ -328,7 +328,7 @@ async fn a_skipped_operation_is_recorded_before_the_next_is_executed() {
     assert!(status.failure.is_none() && !status.stopped, "{status:?}");
     assert_eq!(pod.status()["executor"]["skipped_operations"], 2);
     assert_eq!(pod.metric("raft_replicator_operations_skipped_total"), 2);
-    // Skipped operations have no result, and requests for their results are answered.
+    // Skipped operations have no result, and requests for their results get a response.
     let results = node.results(&[2, 4]).await;
     assert!(results.iter().all(|result| !result.available), "{results:?}");
 }
@@ -339,9 +339,9 @@ async fn a_redirect_is_reported_with_a_solution_and_not_followed() {
     let target = elsewhere.local_addr().unwrap();
     let location = format!("Location: http://secret:secret@{target}/elsewhere?token=secret#secret\r\n");
     let location: &'static str = location.leak();
-    let script = move |_, _| Act::Answer(307, location, Vec::new());
-    let pod = Pod::start(script, &[]);
-    let mut node = pod.node(&Log::numbered(1)).await;
+    let script = move |_, _| MockEndpointAction::Respond(307, location, Vec::new());
+    let pod = HttpExecutorFixture::start(script, &[]);
+    let mut node = pod.node(&MockNodeLog::numbered(1)).await;
     let status = node.executor(|status| status.stopped).await;
     let why = status.failure.unwrap().message;
     assert!(
@@ -359,17 +359,17 @@ fn assert_unused(listener: &TcpListener) {
     assert!(accepted.is_err(), "{accepted:?}");
 }
 
-/// The endpoint asks for a longer wait than the maximum of the replicator. By 409 it reports that an earlier attempt is
-/// still running, as the IETF draft for `Idempotency-Key` has it.
+/// The endpoint requests a longer retry delay than the replicator's maximum. Its status 409 means that an earlier attempt is still running,
+/// as in the IETF draft for `Idempotency-Key`.
 #[test_support::test]
 async fn the_replicator_waits_as_long_as_retry_after_says() {
     let script = |_, times| match times {
-        1 => Act::Answer(409, "Retry-After: 1\r\n", Vec::new()),
-        _ => Act::status(200),
+        1 => MockEndpointAction::Respond(409, "Retry-After: 1\r\n", Vec::new()),
+        _ => MockEndpointAction::status(200),
     };
     let begin = std::time::Instant::now();
-    let pod = Pod::start(script, &[]);
-    let mut node = pod.node(&Log::numbered(1)).await;
+    let pod = HttpExecutorFixture::start(script, &[]);
+    let mut node = pod.node(&MockNodeLog::numbered(1)).await;
     node.progress(|progress| progress.executed_index == 1).await;
     assert!(begin.elapsed() >= Duration::from_secs(1));
     assert_eq!(pod.endpoint.indexes(), [1, 1]);
@@ -389,9 +389,9 @@ async fn headers_come_from_flags_and_files_that_are_read_again() {
         (2, 1) => {
             std::fs::write(&renewed, "second\n").unwrap();
             std::fs::write(&script_headers, "this is being written").unwrap();
-            Act::status(401)
+            MockEndpointAction::status(401)
         }
-        _ => Act::status(200),
+        _ => MockEndpointAction::status(200),
     };
     let more = [
         "--http-idempotency-key",
@@ -403,8 +403,8 @@ async fn headers_come_from_flags_and_files_that_are_read_again() {
         "--http-token-file",
         &token,
     ];
-    let pod = Pod::start(script, &more);
-    let mut node = pod.node(&Log::numbered(2)).await;
+    let pod = HttpExecutorFixture::start(script, &more);
+    let mut node = pod.node(&MockNodeLog::numbered(2)).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(
@@ -439,8 +439,8 @@ async fn no_operation_is_skipped_while_the_token_is_missing() {
         "--http-token-file",
         token.to_str().unwrap(),
     ];
-    let pod = Pod::start(is_done, &more);
-    let mut node = pod.node(&Log::numbered(2)).await;
+    let pod = HttpExecutorFixture::start(is_done, &more);
+    let mut node = pod.node(&MockNodeLog::numbered(2)).await;
     node.executor(|status| status.failure.as_ref().is_some_and(|it| it.attempts > 2))
         .await;
     std::fs::write(&token, "token").unwrap();
@@ -453,9 +453,9 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let files = TempDir::new().unwrap();
     let token = files.path().join("token");
     std::fs::write(&token, "correct-horse\n").unwrap();
-    let script = |_, _| Act::Answer(401, "", b"Bearer correct-horse has expired".to_vec());
-    let pod = Pod::start(script, &["--http-token-file", token.to_str().unwrap()]);
-    let mut node = pod.node(&Log::numbered(1)).await;
+    let script = |_, _| MockEndpointAction::Respond(401, "", b"Bearer correct-horse has expired".to_vec());
+    let pod = HttpExecutorFixture::start(script, &["--http-token-file", token.to_str().unwrap()]);
+    let mut node = pod.node(&MockNodeLog::numbered(1)).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(why.contains("Bearer [hidden] has expired"), "{why}");
@@ -463,7 +463,9 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
 
 #[test_support::test]
 async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
-    let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
+    let endpoint = MockExecutorEndpoint::new(|_, _| {
+        MockEndpointAction::Respond(403, "", b"no access to /?key=correct-horse".to_vec())
+    });
     let serving = endpoint.serve(None);
     let directory = TempDir::new().unwrap();
     let program = start(
@@ -472,7 +474,7 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
         &[],
     );
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&Log::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0, 1).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
     assert!(why.ends_with("/?key=[hidden]"), "{why}");
@@ -481,7 +483,7 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
 /// The environment has variables for a proxy, which are ignored.
 #[test_support::test]
 async fn the_replicator_uses_no_proxy() {
-    let endpoint = Endpoint::new(is_done);
+    let endpoint = MockExecutorEndpoint::new(is_done);
     let serving = endpoint.serve(None);
     let directory = TempDir::new().unwrap();
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -491,9 +493,9 @@ async fn the_replicator_uses_no_proxy() {
     for variable in ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"] {
         command.env(variable, &proxy_url);
     }
-    let program = Program::spawn(command);
+    let program = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(program.clients, 1).await;
-    node.feed(&Log::numbered(1).0, 1).await;
+    node.feed(&MockNodeLog::numbered(1).0, 1).await;
     node.progress(|progress| progress.executed_index == 1).await;
     assert_unused(&proxy);
 }
@@ -501,11 +503,11 @@ async fn the_replicator_uses_no_proxy() {
 /// The certificate is that of a private CA, as within a company.
 #[test_support::test]
 async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
-    let endpoint = Endpoint::new(is_done);
+    let endpoint = MockExecutorEndpoint::new(is_done);
     let (tls, authority) = certified("127.0.0.1");
     let serving = endpoint.serve_tls(tls);
     let directory = TempDir::new().unwrap();
-    let log = Log::numbered(3);
+    let log = MockNodeLog::numbered(3);
     {
         // This stands for the CAs of the system, which a minimal one does not have.
         let others = directory.path().join("others.pem");
@@ -513,7 +515,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
         let mut command = command(&directory.path().join("first"));
         command.args(["--executor", "http", "--http-url", &serving.url()]);
         command.env("SSL_CERT_FILE", &others);
-        let unknown = Program::spawn(command);
+        let unknown = TestReplicatorProcess::spawn(command);
         let (mut node, _) = MockNode::start(unknown.clients, 3).await;
         node.feed(&log.0, 3).await;
         let status = node.executor(|status| status.failure.is_some()).await;
@@ -530,7 +532,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let mut command = command(&data);
     command.args(["--executor", "http", "--http-url", &serving.url()]);
     command.env("SSL_CERT_FILE", &file);
-    let known = Program::spawn(command);
+    let known = TestReplicatorProcess::spawn(command);
     let (mut node, _) = MockNode::start(known.clients, 3).await;
     node.feed(&log.0, 3).await;
     node.progress(|progress| progress.executed_index == 3).await;
@@ -571,9 +573,15 @@ pub(crate) fn certified(name: &str) -> (TlsAcceptor, String) {
 /// Only execution waits for an endpoint that hangs.
 #[test_support::test]
 async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exit() {
-    let script = |index: u64, _| if index == 1 { Act::status(200) } else { Act::Hang };
-    let mut pod = Pod::start(script, &[]);
-    let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 96));
+    let script = |index: u64, _| {
+        if index == 1 {
+            MockEndpointAction::status(200)
+        } else {
+            MockEndpointAction::Hang
+        }
+    };
+    let mut pod = HttpExecutorFixture::start(script, &[]);
+    let log = MockNodeLog::of(std::iter::repeat_n(vec![7; 1 << 20], 96));
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
     let before = pod.metric("process_resident_memory_bytes");
     for operation in &log.0 {
@@ -586,12 +594,12 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
         }
     }
     pod.endpoint.wait("the second", |state| state.calls.len() == 2);
-    let grown = pod.program.most_memory() - before;
+    let grown = pod.program.peak_memory() - before;
     // The cache has 8 MiB.
     assert!(grown < 24 << 20, "{grown} bytes");
     let (code, body) = pod.program.get("/readyz");
     assert_eq!(code, 200, "{body}");
-    node.say(Message::ResultsWanted(ResultsWanted { indexes: vec![2, 3] }))
+    node.send(Message::ResultsWanted(ResultsWanted { indexes: vec![2, 3] }))
         .await;
     while pod.metric("raft_replicator_results_waiting") < 2 {
         tokio::task::yield_now().await;
@@ -599,7 +607,7 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
     assert!(pod.program.terminate().success());
     assert_eq!(pod.endpoint.indexes(), [1, 2]);
     // The progress was recorded before the exit.
-    pod.endpoint.follow(is_done);
+    pod.endpoint.set_script(is_done);
     pod.program = start(pod.directory.path(), &pod.url, &[]);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 96).await;
@@ -614,16 +622,16 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut of_endpoint = ChaCha8Rng::from_rng(&mut random);
     let script = move |_, times: usize| match (times, of_endpoint.next_u32() % 40) {
-        (1, 0) => Act::status(503),
-        (1, 1) => Act::Close,
-        (1, 2) => Act::Slow(Duration::from_millis(30)),
-        (_, 3) => Act::HalfBody,
-        _ => Act::status(200),
+        (1, 0) => MockEndpointAction::status(503),
+        (1, 1) => MockEndpointAction::Close,
+        (1, 2) => MockEndpointAction::Slow(Duration::from_millis(30)),
+        (_, 3) => MockEndpointAction::HalfBody,
+        _ => MockEndpointAction::status(200),
     };
     let directory = TempDir::new().unwrap();
-    let endpoint = Endpoint::new(script);
+    let endpoint = MockExecutorEndpoint::new(script);
     let serving = endpoint.serve(None);
-    let log = Log::numbered(6_000);
+    let log = MockNodeLog::numbered(6_000);
     let mut executed_before = Vec::new();
     let mut recorded_before = vec![0];
     loop {
@@ -649,13 +657,13 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         program.kill();
     }
     let calls = endpoint.state().calls.clone();
-    let runs: Vec<Run> = executed_before
+    let runs: Vec<RecordedReplicatorRun> = executed_before
         .iter()
         .enumerate()
         .map(|(run, &executed_before)| {
             let name = format!("?run={run}");
             let of_run = calls.iter().filter(|call| call.run == name);
-            Run {
+            RecordedReplicatorRun {
                 recorded_before: recorded_before[run],
                 executed_before,
                 indexes: of_run.map(|call| call.index).collect(),
@@ -671,41 +679,49 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
     }
 }
 
-/// Each call contains the term in which its leader leads. A call that is refused for that reason, or that is pending
-/// when the node no longer leads, is neither given up nor reported as a failure afterwards.
+/// Each call contains the term in which its leader leads. A call that is rejected for that reason, or that is pending when the node no
+/// longer leads, is neither skipped nor reported as a failure afterwards.
 #[test_support::test]
 async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
     // The endpoint has received a call of term 6.
-    let answers = |index, _| match index {
-        1 => Act::status(200),
-        2 => Act::status(412),
-        _ => Act::Hang,
+    let responses = |index, _| match index {
+        1 => MockEndpointAction::status(200),
+        2 => MockEndpointAction::status(412),
+        _ => MockEndpointAction::Hang,
     };
-    let pod = Pod::start(answers, &["--execute-on", "leader", "--attempts-max", "1000000"]);
+    let pod = HttpExecutorFixture::start(
+        responses,
+        &["--execute-on", "leader", "--attempts-max", "1000000"],
+    );
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
-    node.feed(&Log::numbered(3).0, 3).await;
-    node.say(leads(5, 0)).await;
+    node.feed(&MockNodeLog::numbered(3).0, 3).await;
+    node.send(leads(5, 0)).await;
     pod.endpoint.wait("2 to be refused twice", |state| {
         state.calls.iter().filter(|call| call.index == 2).count() > 1
     });
     node.executor(|status| status.failure.is_some() && !status.stopped)
         .await;
-    node.say(follows(6, 1)).await;
+    node.send(follows(6, 1)).await;
     node.executor(|status| status.failure.is_none() && status.connected)
         .await;
     assert_eq!(pod.endpoint.state().done, [1]);
 
     // The node leads again, and loses leadership while the call for 3 hangs.
-    pod.endpoint
-        .follow(|index, _| if index < 3 { Act::status(200) } else { Act::Hang });
-    node.say(leads(7, 1)).await;
+    pod.endpoint.set_script(|index, _| {
+        if index < 3 {
+            MockEndpointAction::status(200)
+        } else {
+            MockEndpointAction::Hang
+        }
+    });
+    node.send(leads(7, 1)).await;
     pod.endpoint.wait("3 to be called", |state| {
         state.calls.iter().any(|call| call.index == 3)
     });
-    node.say(follows(7, 2)).await;
+    node.send(follows(7, 2)).await;
     node.progress(|progress| progress.leading_term == 0).await;
-    pod.endpoint.follow(is_done);
-    node.say(leads(9, 2)).await;
+    pod.endpoint.set_script(is_done);
+    node.send(leads(9, 2)).await;
     node.progress(|progress| progress.executed_index == 3 && progress.leading_term == 9)
         .await;
     let state = pod.endpoint.state();

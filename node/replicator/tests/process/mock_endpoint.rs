@@ -14,34 +14,34 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 
-use crate::program::LONG;
+use crate::program::WAIT_TIMEOUT;
 
 /// How the endpoint handles a call.
 #[derive(Clone)]
-pub(crate) enum Act {
-    /// Answers with this status, these headers and this body.
-    Answer(u16, &'static str, Vec<u8>),
-    /// Answers with success after this time.
+pub(crate) enum MockEndpointAction {
+    /// Responds with this status, these headers and this body.
+    Respond(u16, &'static str, Vec<u8>),
+    /// Responds with success after this time.
     Slow(Duration),
-    /// Does not answer.
+    /// Does not respond.
     Hang,
     /// Closes the connection.
     Close,
-    /// Answers with success, and closes the connection in the middle of the body.
+    /// Responds with success, and closes the connection in the middle of the body.
     HalfBody,
-    /// Answers with success, and with a body that does not end.
+    /// Responds with success, and with a body that does not end.
     Endless,
 }
 
-impl Act {
+impl MockEndpointAction {
     pub(crate) fn status(status: u16) -> Self {
-        Self::Answer(status, "", Vec::new())
+        Self::Respond(status, "", Vec::new())
     }
 
     /// Whether the caller learns that the operation is executed.
     fn executes(&self) -> bool {
         match self {
-            Self::Answer(status, ..) => (200..300).contains(status),
+            Self::Respond(status, ..) => (200..300).contains(status),
             Self::Slow(_) | Self::HalfBody | Self::Endless => true,
             Self::Hang | Self::Close => false,
         }
@@ -50,7 +50,7 @@ impl Act {
 
 /// A call that was received completely.
 #[derive(Clone, Debug)]
-pub(crate) struct Call {
+pub(crate) struct RecordedEndpointCall {
     /// The part of the URL after the path, by which a test identifies the caller.
     pub(crate) run: String,
     pub(crate) index: u64,
@@ -60,25 +60,25 @@ pub(crate) struct Call {
 }
 
 /// Decides how to handle an operation, given its index and the number of calls for it so far.
-type Script = Box<dyn FnMut(u64, usize) -> Act + Send>;
+type MockEndpointScript = Box<dyn FnMut(u64, usize) -> MockEndpointAction + Send>;
 
-pub(crate) struct State {
+pub(crate) struct MockEndpointState {
     /// In order of arrival.
-    pub(crate) calls: Vec<Call>,
-    /// Indexes of operations that were answered with success.
+    pub(crate) calls: Vec<RecordedEndpointCall>,
+    /// Indexes of operations that got a successful response.
     pub(crate) done: Vec<u64>,
     pub(crate) connections: usize,
-    script: Script,
+    script: MockEndpointScript,
 }
 
 /// The endpoint. Clones share its state, even with different servers.
 #[derive(Clone)]
-pub(crate) struct Endpoint {
-    state: Arc<(Mutex<State>, Condvar)>,
+pub(crate) struct MockExecutorEndpoint {
+    state: Arc<(Mutex<MockEndpointState>, Condvar)>,
 }
 
 /// A server for the endpoint. When it is dropped, its connections break, as if its process had been killed.
-pub(crate) struct Serving {
+pub(crate) struct MockEndpointServer {
     runtime: Option<Runtime>,
     /// The listening socket, as the only type of the standard library that has `shutdown`.
     listener: TcpStream,
@@ -86,27 +86,27 @@ pub(crate) struct Serving {
     pub(crate) address: SocketAddr,
 }
 
-impl Drop for Serving {
+impl Drop for MockEndpointServer {
     fn drop(&mut self) {
         // In another thread, because threads of the test's runtime must not block. The shutdown is complete when this
         // returns.
         if let Some(runtime) = self.runtime.take() {
-            let _ = std::thread::spawn(|| runtime.shutdown_timeout(LONG)).join();
+            let _ = std::thread::spawn(|| runtime.shutdown_timeout(WAIT_TIMEOUT)).join();
         }
         // Closing is not enough: the child of another test has a copy of the descriptor between `fork` and `exec`.
         self.listener.shutdown(Shutdown::Both).unwrap();
     }
 }
 
-impl Serving {
+impl MockEndpointServer {
     pub(crate) fn url(&self) -> String {
         format!("{}://{}/operations", self.scheme, self.address)
     }
 }
 
-impl Endpoint {
-    pub(crate) fn new(script: impl FnMut(u64, usize) -> Act + Send + 'static) -> Self {
-        let state = State {
+impl MockExecutorEndpoint {
+    pub(crate) fn new(script: impl FnMut(u64, usize) -> MockEndpointAction + Send + 'static) -> Self {
+        let state = MockEndpointState {
             calls: Vec::new(),
             done: Vec::new(),
             connections: 0,
@@ -117,11 +117,11 @@ impl Endpoint {
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MockEndpointState> {
         self.state.0.lock().unwrap()
     }
 
-    pub(crate) fn follow(&self, script: impl FnMut(u64, usize) -> Act + Send + 'static) {
+    pub(crate) fn set_script(&self, script: impl FnMut(u64, usize) -> MockEndpointAction + Send + 'static) {
         self.state().script = Box::new(script);
     }
 
@@ -131,26 +131,26 @@ impl Endpoint {
     }
 
     /// Waits until `enough` accepts the state.
-    pub(crate) fn wait(&self, what: &str, enough: impl Fn(&State) -> bool) {
+    pub(crate) fn wait(&self, what: &str, enough: impl Fn(&MockEndpointState) -> bool) {
         let state = self.state();
         let waited = self
             .state
             .1
-            .wait_timeout_while(state, LONG, |state| !enough(state));
+            .wait_timeout_while(state, WAIT_TIMEOUT, |state| !enough(state));
         assert!(!waited.unwrap().1.timed_out(), "waited for {what}");
     }
 
     /// Serves at an address, or at any free port.
-    pub(crate) fn serve(&self, at: Option<SocketAddr>) -> Serving {
+    pub(crate) fn serve(&self, at: Option<SocketAddr>) -> MockEndpointServer {
         self.serve_with(at, None)
     }
 
     /// Serves `https://` at any free port.
-    pub(crate) fn serve_tls(&self, tls: TlsAcceptor) -> Serving {
+    pub(crate) fn serve_tls(&self, tls: TlsAcceptor) -> MockEndpointServer {
         self.serve_with(None, Some(tls))
     }
 
-    fn serve_with(&self, at: Option<SocketAddr>, tls: Option<TlsAcceptor>) -> Serving {
+    fn serve_with(&self, at: Option<SocketAddr>, tls: Option<TlsAcceptor>) -> MockEndpointServer {
         let runtime = Runtime::new().unwrap();
         let at = at.unwrap_or_else(|| ([127, 0, 0, 1], test_support::port::reserve()).into());
         let listener = std::net::TcpListener::bind(at).unwrap();
@@ -178,7 +178,7 @@ impl Endpoint {
                 });
             }
         });
-        Serving {
+        MockEndpointServer {
             runtime: Some(runtime),
             listener: copy.into(),
             scheme,
@@ -188,27 +188,29 @@ impl Endpoint {
 
     async fn connection(self, stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
         let mut stream = BufReader::new(stream);
-        while let Some(call) = call(&mut stream).await? {
-            let act = self.takes(call);
+        while let Some(call) = read_call(&mut stream).await? {
+            let act = self.record_call(call);
             let out = stream.get_mut();
             match act {
-                Act::Answer(status, headers, body) => answer(out, status, headers, &body).await?,
-                Act::Slow(time) => {
-                    tokio::time::sleep(time).await;
-                    answer(out, 200, "", b"").await?;
+                MockEndpointAction::Respond(status, headers, body) => {
+                    respond(out, status, headers, &body).await?
                 }
-                Act::Hang => {
+                MockEndpointAction::Slow(time) => {
+                    tokio::time::sleep(time).await;
+                    respond(out, 200, "", b"").await?;
+                }
+                MockEndpointAction::Hang => {
                     // Until the caller closes the connection.
                     while out.read(&mut [0; 64]).await? > 0 {}
                     return Ok(());
                 }
-                Act::Close => return Ok(()),
-                Act::HalfBody => {
+                MockEndpointAction::Close => return Ok(()),
+                MockEndpointAction::HalfBody => {
                     out.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf")
                         .await?;
                     return Ok(());
                 }
-                Act::Endless => {
+                MockEndpointAction::Endless => {
                     out.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
                     loop {
                         out.write_all(&[b'x'; 4096]).await?;
@@ -219,7 +221,7 @@ impl Endpoint {
         Ok(())
     }
 
-    fn takes(&self, call: Call) -> Act {
+    fn record_call(&self, call: RecordedEndpointCall) -> MockEndpointAction {
         let mut state = self.state();
         let index = call.index;
         state.calls.push(call);
@@ -234,7 +236,9 @@ impl Endpoint {
 }
 
 /// Returns the next call on a connection; `None` at its end.
-async fn call(stream: &mut BufReader<impl AsyncRead + Unpin>) -> io::Result<Option<Call>> {
+async fn read_call(
+    stream: &mut BufReader<impl AsyncRead + Unpin>,
+) -> io::Result<Option<RecordedEndpointCall>> {
     let mut headers = BTreeMap::new();
     let mut line = String::new();
     if stream.read_line(&mut line).await? == 0 {
@@ -257,7 +261,7 @@ async fn call(stream: &mut BufReader<impl AsyncRead + Unpin>) -> io::Result<Opti
     let index = number("raftlog-index");
     let mut body = vec![0; usize::try_from(number("content-length")).unwrap()];
     stream.read_exact(&mut body).await?;
-    Ok(Some(Call {
+    Ok(Some(RecordedEndpointCall {
         run,
         index,
         headers,
@@ -265,7 +269,7 @@ async fn call(stream: &mut BufReader<impl AsyncRead + Unpin>) -> io::Result<Opti
     }))
 }
 
-async fn answer(
+async fn respond(
     out: &mut (impl AsyncWrite + Unpin),
     status: u16,
     headers: &str,

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The state, which is independent of the server.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct MockMachineState {
     pub(crate) cluster_id: u64,
     /// The applied indexes, without those of a restored state.
     pub(crate) applied: Vec<u64>,
@@ -44,12 +44,12 @@ pub(crate) struct State {
 
 /// The state machine. Clones share its state.
 #[derive(Clone, Default)]
-pub(crate) struct Machine(Arc<Mutex<State>>);
+pub(crate) struct MockStateMachine(Arc<Mutex<MockMachineState>>);
 
 /// A server for the state machine. When it is dropped, its connections break, as if its process had been killed.
-pub(crate) struct Serving(Option<Runtime>);
+pub(crate) struct MockMachineServer(Option<Runtime>);
 
-impl Drop for Serving {
+impl Drop for MockMachineServer {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -57,8 +57,8 @@ impl Drop for Serving {
     }
 }
 
-impl Machine {
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+impl MockStateMachine {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MockMachineState> {
         self.0.lock().unwrap()
     }
 
@@ -66,7 +66,7 @@ impl Machine {
         self.state().applied.clone()
     }
 
-    pub(crate) fn serve(&self, socket: &Path) -> Serving {
+    pub(crate) fn serve(&self, socket: &Path) -> MockMachineServer {
         // The socket of the previous server.
         let _ = std::fs::remove_file(socket);
         let runtime = Runtime::new().unwrap();
@@ -82,7 +82,7 @@ impl Machine {
                 .await
                 .unwrap();
         });
-        Serving(Some(runtime))
+        MockMachineServer(Some(runtime))
     }
 
     /// Applies operations up to the first that fails, which is the error.
@@ -120,19 +120,19 @@ impl Machine {
     }
 }
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type MockMachineResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl StateMachine for Machine {
-    type ApplyStream = Answers<ApplyResponse>;
-    type SnapshotStream = Answers<StateMachineSnapshotResponse>;
+impl StateMachine for MockStateMachine {
+    type ApplyStream = MockMachineResponseStream<ApplyResponse>;
+    type SnapshotStream = MockMachineResponseStream<StateMachineSnapshotResponse>;
 
     async fn apply(
         &self,
         request: Request<Streaming<ApplyRequest>>,
     ) -> Result<Response<Self::ApplyStream>, Status> {
         let mut requests = request.into_inner();
-        let (answers, queue) = mpsc::channel(1);
+        let (responses, queue) = mpsc::channel(1);
         let machine = self.clone();
         let hello = requests.message().await?.and_then(|request| request.message);
         let Some(apply_request::Message::Hello(hello)) = hello else {
@@ -157,7 +157,7 @@ impl StateMachine for Machine {
                         message: Some(message),
                     })
                 };
-                if answers.send(message_of(message)).await.is_err() {
+                if responses.send(message_of(message)).await.is_err() {
                     return;
                 }
                 match requests.message().await {

@@ -21,13 +21,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
-use crate::program::LONG;
+use crate::program::WAIT_TIMEOUT;
 
 /// The log of the mock node.
 #[derive(Clone, Default)]
-pub(crate) struct Log(pub(crate) Vec<ReplicatedOperation>);
+pub(crate) struct MockNodeLog(pub(crate) Vec<ReplicatedOperation>);
 
-impl Log {
+impl MockNodeLog {
     pub(crate) fn of(data: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
         let mut log = Self::default();
         for data in data {
@@ -85,13 +85,13 @@ impl Log {
 
 /// The identity of a node.
 #[derive(Clone, Copy)]
-pub(crate) struct Identity {
+pub(crate) struct MockNodeIdentity {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     pub(crate) node: u32,
 }
 
-pub(crate) const NODE_1: Identity = Identity {
+pub(crate) const NODE_1: MockNodeIdentity = MockNodeIdentity {
     cluster_id: 0xc1,
     member_id: 0x11,
     node: 1,
@@ -100,7 +100,7 @@ pub(crate) const NODE_1: Identity = Identity {
 /// An open stream to a replicator.
 pub(crate) struct MockNode {
     pub(crate) requests: mpsc::Sender<ReplicateLogRequest>,
-    answers: Streaming<ReplicateLogResponse>,
+    responses: Streaming<ReplicateLogResponse>,
     executor: ExecutorStatus,
     /// The executed index that would survive a crash, as the replicator last reported it.
     pub(crate) durable_executed_index: u64,
@@ -108,7 +108,7 @@ pub(crate) struct MockNode {
 
 impl MockNode {
     /// Opens a stream with an identity.
-    pub(crate) async fn open(to: SocketAddr, identity: Identity) -> Self {
+    pub(crate) async fn open(to: SocketAddr, identity: MockNodeIdentity) -> Self {
         let channel = Endpoint::from_shared(format!("http://{to}"))
             .unwrap()
             .connect()
@@ -117,13 +117,13 @@ impl MockNode {
         Self::open_on(channel, identity).await
     }
 
-    pub(crate) async fn open_on(channel: Channel, identity: Identity) -> Self {
+    pub(crate) async fn open_on(channel: Channel, identity: MockNodeIdentity) -> Self {
         Self::try_open(channel, identity).await.unwrap()
     }
 
-    async fn try_open(channel: Channel, identity: Identity) -> Result<Self, Status> {
+    async fn try_open(channel: Channel, identity: MockNodeIdentity) -> Result<Self, Status> {
         let (requests, queue) = mpsc::channel(16);
-        let Identity {
+        let MockNodeIdentity {
             cluster_id,
             member_id,
             node,
@@ -139,20 +139,20 @@ impl MockNode {
             .send(ReplicateLogRequest { message: Some(hello) })
             .await
             .unwrap();
-        let answers = ReplicatorClient::new(channel)
+        let responses = ReplicatorClient::new(channel)
             .replicate_log(ReceiverStream::new(queue))
             .await?
             .into_inner();
         Ok(Self {
             requests,
-            answers,
+            responses,
             executor: ExecutorStatus::default(),
             durable_executed_index: 0,
         })
     }
 
     /// Returns the error of a port without the service.
-    pub(crate) async fn refused(to: SocketAddr) -> Status {
+    pub(crate) async fn rejected(to: SocketAddr) -> Status {
         let channel = Endpoint::from_shared(format!("http://{to}"))
             .unwrap()
             .connect()
@@ -168,7 +168,7 @@ impl MockNode {
     }
 
     /// Opens a stream, and feeds all operations of a log that the replicator does not have.
-    pub(crate) async fn start_with(to: SocketAddr, log: &Log) -> Self {
+    pub(crate) async fn start_with(to: SocketAddr, log: &MockNodeLog) -> Self {
         let commit = log.0.len() as u64;
         let (node, position) = Self::start(to, commit).await;
         for batch in log.missing_at(&position).chunks(100) {
@@ -178,11 +178,15 @@ impl MockNode {
     }
 
     /// Like [`MockNode::start`], with another identity.
-    pub(crate) async fn start_as(to: SocketAddr, identity: Identity, commit: u64) -> (Self, Position) {
+    pub(crate) async fn start_as(
+        to: SocketAddr,
+        identity: MockNodeIdentity,
+        commit: u64,
+    ) -> (Self, Position) {
         let mut node = Self::open(to, identity).await;
         let position = node.position().await;
         let resume_from = position.last.unwrap_or_default().index + 1;
-        node.say(Message::Start(Start {
+        node.send(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: commit,
             attributes_from: 0,
@@ -192,7 +196,7 @@ impl MockNode {
         (node, position)
     }
 
-    pub(crate) async fn say(&self, message: Message) {
+    pub(crate) async fn send(&self, message: Message) {
         self.requests
             .send(ReplicateLogRequest {
                 message: Some(message),
@@ -202,7 +206,7 @@ impl MockNode {
     }
 
     pub(crate) async fn feed(&self, operations: &[ReplicatedOperation], commit_index: u64) {
-        self.say(Message::Feed(Feed {
+        self.send(Message::Feed(Feed {
             operations: operations.to_vec(),
             commit_index,
             traces: Vec::new(),
@@ -210,14 +214,14 @@ impl MockNode {
         .await;
     }
 
-    /// Returns the next answer, or the error that ended the stream. Statuses of the executor are stored. While clients
-    /// watch, requests for a read index come at any time.
+    /// Returns the next response, or the error that ended the stream. Statuses of the executor are stored. While clients watch, requests
+    /// for a read index come at any time.
     pub(crate) async fn next(&mut self) -> Result<Option<Answer>, Status> {
         loop {
-            let answer = timeout(LONG, self.answers.message())
+            let response = timeout(WAIT_TIMEOUT, self.responses.message())
                 .await
                 .expect("the replicator answers");
-            match answer?.and_then(|answer| answer.message) {
+            match response?.and_then(|response| response.message) {
                 Some(Answer::Executor(status)) => self.executor = status,
                 other => {
                     if let Some(Answer::Progress(progress)) = &other {
@@ -232,9 +236,9 @@ impl MockNode {
     /// Waits for a status of the executor that `enough` accepts.
     pub(crate) async fn executor(&mut self, enough: impl Fn(&ExecutorStatus) -> bool) -> ExecutorStatus {
         while !enough(&self.executor) {
-            let answer = timeout(LONG, self.answers.message()).await;
-            let answer = answer.unwrap_or_else(|_| panic!("the executor stays as {:?}", self.executor));
-            if let Some(Answer::Executor(status)) = answer.unwrap().unwrap().message {
+            let response = timeout(WAIT_TIMEOUT, self.responses.message()).await;
+            let response = response.unwrap_or_else(|_| panic!("the executor stays as {:?}", self.executor));
+            if let Some(Answer::Executor(status)) = response.unwrap().unwrap().message {
                 self.executor = status;
             }
         }
@@ -247,7 +251,7 @@ impl MockNode {
         let indexes = indexes.to_vec();
         let mut results = Vec::new();
         let count = indexes.len();
-        self.say(Message::ResultsWanted(ResultsWanted { indexes })).await;
+        self.send(Message::ResultsWanted(ResultsWanted { indexes })).await;
         while results.len() < count {
             match self.next().await.unwrap() {
                 Some(Answer::Results(more)) => results.extend(more.results),
@@ -259,13 +263,13 @@ impl MockNode {
         results
     }
 
-    /// Sends a query to the executor, and waits for the answer.
+    /// Sends a query to the executor, and waits for the response.
     pub(crate) async fn query(&mut self, id: u64, query: &'static str) -> QueryAnswer {
         let query = query.into();
-        self.say(Message::Query(Query { id, query })).await;
+        self.send(Message::Query(Query { id, query })).await;
         loop {
             match self.next().await.unwrap() {
-                Some(Answer::Query(answer)) => return answer,
+                Some(Answer::Query(response)) => return response,
                 Some(Answer::Progress(_) | Answer::ReadIndex(_)) => {}
                 other => panic!("{other:?}"),
             }
@@ -274,7 +278,7 @@ impl MockNode {
 
     /// Requests a snapshot, and waits for it.
     pub(crate) async fn take_snapshot(&mut self, id: u64) -> SnapshotChunk {
-        self.say(Message::TakeSnapshot(TakeSnapshot { id })).await;
+        self.send(Message::TakeSnapshot(TakeSnapshot { id })).await;
         loop {
             match self.next().await.unwrap() {
                 Some(Answer::Snapshot(chunk)) => return chunk,
@@ -287,7 +291,7 @@ impl MockNode {
     /// Sends the first `bytes` bytes of a snapshot, one at a time.
     pub(crate) async fn restore(&self, snapshot: Snapshot, state: &Bytes, bytes: usize) {
         let commit_index = snapshot.place.unwrap_or_default().index;
-        self.say(Message::Start(Start {
+        self.send(Message::Start(Start {
             action: Some(start::Action::Restore(snapshot)),
             commit_index,
             attributes_from: 0,
@@ -295,7 +299,7 @@ impl MockNode {
         }))
         .await;
         for at in 0..bytes {
-            self.say(Message::Restore(SnapshotChunk {
+            self.send(Message::Restore(SnapshotChunk {
                 offset: at as u64,
                 data: state.slice(at..=at),
                 ..SnapshotChunk::default()
@@ -333,15 +337,15 @@ impl MockNode {
         }
     }
 
-    /// Waits for a request for the read index, and answers it. `None` means that there is no leader.
-    pub(crate) async fn answer_read_index(&mut self, index: Option<u64>) {
+    /// Waits for a request for the read index, and responds to it. `None` means that there is no leader.
+    pub(crate) async fn serve_read_index(&mut self, index: Option<u64>) {
         loop {
             match self.next().await.unwrap() {
                 Some(Answer::ReadIndex(request)) => {
                     let refused = index.is_none();
                     let index = index.unwrap_or(0);
                     return self
-                        .say(Message::ReadIndex(ReadIndexAnswer {
+                        .send(Message::ReadIndex(ReadIndexAnswer {
                             id: request.id,
                             index,
                             refused,

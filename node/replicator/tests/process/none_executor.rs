@@ -5,21 +5,21 @@ use std::path::Path;
 
 use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus};
 
-use crate::mock_node::{Log, MockNode, NODE_1};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
 use crate::on_leader::{follows, leads};
-use crate::program::{Program, command, executed};
+use crate::program::{TestReplicatorProcess, command, executed};
 
-fn start(directory: &Path, flags: &str) -> Program {
+fn start(directory: &Path, flags: &str) -> TestReplicatorProcess {
     let mut command = command(directory);
     command.args(flags.split(' '));
-    Program::spawn(command)
+    TestReplicatorProcess::spawn(command)
 }
 
 fn outcome(status: &ExecutorStatus, index: u64) -> Option<ExecutionOutcome> {
     Some(status.outcomes.as_ref()?.of(index))
 }
 
-fn assert_metric(program: &Program, line: &str) {
+fn assert_metric(program: &TestReplicatorProcess, line: &str) {
     let metrics = program.get("/metrics").1;
     assert!(metrics.lines().any(|found| found == line), "{line}: {metrics}");
 }
@@ -29,7 +29,7 @@ async fn committed_operations_count_as_executed_and_are_not_printed() {
     let directory = tempfile::tempdir().unwrap();
     let mut program = start(directory.path(), "--executor none");
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(5);
+    let log = MockNodeLog::numbered(5);
     node.feed(&log.0, 4).await;
     node.progress(|progress| progress.durable_executed_index == 4)
         .await;
@@ -39,14 +39,14 @@ async fn committed_operations_count_as_executed_and_are_not_printed() {
     let results = node.results(&[4]).await;
     assert_eq!((results[0].result.len(), results[0].skipped), (0, Some(false)));
     assert_eq!(node.query(1, "last").await.result, "operation-4");
-    let refused = node.query(2, "first").await.refused.unwrap();
-    assert!(refused.message.contains("executor none"), "{refused:?}");
+    let rejected = node.query(2, "first").await.refused.unwrap();
+    assert!(rejected.message.contains("executor none"), "{rejected:?}");
     assert_metric(&program, "raft_replicator_operations_executed_total 4");
     assert!(program.terminate().success());
     assert_eq!(executed(&program.lines.all()), [0; 0]);
 
     // Another executor continues after them.
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let _node = MockNode::start_with(program.clients, &log).await;
     let lines = program
         .lines
@@ -59,13 +59,13 @@ async fn on_the_leader_it_counts_only_the_operations_after_the_mark() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), "--executor none --execute-on leader");
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&Log::numbered(9).0, 9).await;
-    node.say(follows(0, 3)).await;
+    node.feed(&MockNodeLog::numbered(9).0, 9).await;
+    node.send(follows(0, 3)).await;
     let progress = node
         .progress(|progress| progress.durable_executed_index == 3)
         .await;
     assert_eq!(progress.executed_index, 3);
-    node.say(leads(2, 5)).await;
+    node.send(leads(2, 5)).await;
     node.progress(|progress| progress.durable_executed_index == 9)
         .await;
     let status = node
@@ -77,7 +77,7 @@ async fn on_the_leader_it_counts_only_the_operations_after_the_mark() {
 
 #[test_support::test]
 async fn snapshots_pass_between_it_and_the_other_executors_without_a_state() {
-    let log = Log::numbered(3);
+    let log = MockNodeLog::numbered(3);
     let first = tempfile::tempdir().unwrap();
     let program = start(first.path(), "--executor none");
     let mut node = MockNode::start_with(program.clients, &log).await;

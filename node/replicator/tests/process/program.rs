@@ -14,13 +14,13 @@ use test_support::process::{Signal, signal};
 use tonic::transport::Channel;
 
 /// Time limit for conditions, which is long enough for a busy host.
-pub(crate) const LONG: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The lines on stdout so far, with a signal for new lines.
 #[derive(Clone, Default)]
-pub(crate) struct Lines(Arc<(Mutex<Vec<String>>, Condvar)>);
+pub(crate) struct CapturedStdout(Arc<(Mutex<Vec<String>>, Condvar)>);
 
-impl Lines {
+impl CapturedStdout {
     fn push(&self, line: String) {
         self.0.0.lock().unwrap().push(line);
         self.0.1.notify_all();
@@ -36,7 +36,7 @@ impl Lines {
         let (lines, timeout) = self
             .0
             .1
-            .wait_timeout_while(lines, LONG, |lines| !enough(lines))
+            .wait_timeout_while(lines, WAIT_TIMEOUT, |lines| !enough(lines))
             .unwrap();
         let last = lines.iter().rev().take(10).rev();
         assert!(
@@ -49,10 +49,10 @@ impl Lines {
 }
 
 /// A running process, which is killed when this is dropped.
-pub(crate) struct Program {
+pub(crate) struct TestReplicatorProcess {
     child: Child,
     reader: Option<JoinHandle<()>>,
-    pub(crate) lines: Lines,
+    pub(crate) lines: CapturedStdout,
     pub(crate) clients: SocketAddr,
     pub(crate) http: SocketAddr,
 }
@@ -77,19 +77,19 @@ pub(crate) fn output(mut command: Command) -> Output {
     command.stderr(Stdio::piped()).output().unwrap()
 }
 
-impl Program {
+impl TestReplicatorProcess {
     pub(crate) fn start(directory: &Path) -> Self {
         Self::spawn(command(directory))
     }
 
     pub(crate) fn spawn(command: Command) -> Self {
-        Self::start_held_up(command).0
+        Self::start_with_blocked_stdout(command).0
     }
 
     /// Starts a replicator whose stdout is not read after the first line, until the sender is dropped.
-    pub(crate) fn start_held_up(mut command: Command) -> (Self, Sender<()>) {
+    pub(crate) fn start_with_blocked_stdout(mut command: Command) -> (Self, Sender<()>) {
         let mut child = command.spawn().unwrap();
-        let lines = Lines::default();
+        let lines = CapturedStdout::default();
         let (held_up, reads) = channel();
         let stdout = child.stdout.take().unwrap();
         let seen = lines.clone();
@@ -145,7 +145,7 @@ impl Program {
         self.wait()
     }
 
-    /// Waits for the end of the process, and returns the exit status. [`Program::lines`] is then complete.
+    /// Waits for the end of the process, and returns the exit status. [`TestReplicatorProcess::lines`] is then complete.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         let status = self.child.wait().unwrap();
         if let Some(reader) = self.reader.take() {
@@ -155,7 +155,7 @@ impl Program {
     }
 
     /// The peak memory in bytes.
-    pub(crate) fn most_memory(&self) -> u64 {
+    pub(crate) fn peak_memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib: u64 = most.unwrap().trim().trim_end_matches(" kB").parse().unwrap();
@@ -176,14 +176,14 @@ impl Program {
             "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         )
         .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let code = answer.split(' ').nth(1).unwrap().parse().unwrap();
-        (code, answer.split_once("\r\n\r\n").unwrap().1.to_owned())
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let code = response.split(' ').nth(1).unwrap().parse().unwrap();
+        (code, response.split_once("\r\n\r\n").unwrap().1.to_owned())
     }
 }
 
-impl Drop for Program {
+impl Drop for TestReplicatorProcess {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.child.kill();
@@ -191,7 +191,7 @@ impl Drop for Program {
     }
 }
 
-/// The indexes of the executes lines.
+/// The operation indexes in the `executes` log lines.
 pub(crate) fn executed(lines: &[String]) -> Vec<u64> {
     let index = |line: &String| {
         line.strip_prefix("Node 1 executes ")?

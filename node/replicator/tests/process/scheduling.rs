@@ -1,15 +1,15 @@
-//! The scheduler in the real binary: parallel attempts, early answers, and the window.
+//! The scheduler in the real binary: parallel attempts, early responses, and the window.
 
 use raftlog_application::attributes::Envelope;
 use tempfile::TempDir;
 
 use crate::http_executor::start;
-use crate::mock_endpoint::{Act, Endpoint};
-use crate::mock_node::{Log, MockNode};
+use crate::mock_endpoint::{MockEndpointAction, MockExecutorEndpoint};
+use crate::mock_node::{MockNode, MockNodeLog};
 
 /// Each letter is an operation of `bytes` with that subject.
-fn log(subjects: &str, bytes: usize) -> Log {
-    let mut log = Log::default();
+fn log(subjects: &str, bytes: usize) -> MockNodeLog {
+    let mut log = MockNodeLog::default();
     for subject in subjects.chars() {
         let envelope = Envelope::new(&subject.to_string(), []).unwrap();
         log.submit(&envelope, &[vec![b'x'; bytes].into()]);
@@ -19,9 +19,9 @@ fn log(subjects: &str, bytes: usize) -> Log {
 
 #[test_support::test]
 async fn a_client_is_answered_while_an_earlier_operation_of_another_subject_hangs() {
-    let endpoint = Endpoint::new(|index, _| match index {
-        1 => Act::Hang,
-        _ => Act::Answer(200, "", format!("did {index}").into_bytes()),
+    let endpoint = MockExecutorEndpoint::new(|index, _| match index {
+        1 => MockEndpointAction::Hang,
+        _ => MockEndpointAction::Respond(200, "", format!("did {index}").into_bytes()),
     });
     let directory = TempDir::new().unwrap();
     let serving = endpoint.serve(None);
@@ -40,7 +40,9 @@ async fn a_client_is_answered_while_an_earlier_operation_of_another_subject_hang
 #[test_support::test]
 async fn a_failing_subject_that_fills_the_window_is_parked() {
     const FAILING: u64 = 68;
-    let endpoint = Endpoint::new(|index, _| Act::status(if index <= FAILING { 500 } else { 200 }));
+    let endpoint = MockExecutorEndpoint::new(|index, _| {
+        MockEndpointAction::status(if index <= FAILING { 500 } else { 200 })
+    });
     let directory = TempDir::new().unwrap();
     let serving = endpoint.serve(None);
     let flags = [

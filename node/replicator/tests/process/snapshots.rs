@@ -7,13 +7,13 @@ use raftlog_proto::v1::{Place, ReadRequest, Snapshot, SnapshotChunk, SnapshotKep
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::mock_node::{Log, MockNode, NODE_1};
-use crate::program::{LONG, Program, command, executed};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command, executed};
 
 /// Returns the snapshot of a replicator that has executed this log.
-async fn snapshot_of(log: &Log) -> SnapshotChunk {
+async fn snapshot_of(log: &MockNodeLog) -> SnapshotChunk {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let end = log.0.len() as u64;
     node.feed(&log.0, end).await;
@@ -60,13 +60,13 @@ fn assert_dropped(status: &Status, first: u64) {
 
 #[test_support::test]
 async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
-    let log = Log::numbered(110);
-    let chunk = snapshot_of(&Log(log.0[..100].to_vec())).await;
+    let log = MockNodeLog::numbered(110);
+    let chunk = snapshot_of(&MockNodeLog(log.0[..100].to_vec())).await;
     let snapshot = chunk.snapshot.unwrap();
     let state = chunk.data;
     let directory = tempfile::tempdir().unwrap();
     // The replicator has some of the operations. A snapshot without its last byte is ignored.
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.feed(&log.0[..10], 10).await;
     node.progress(|progress| progress.durable_executed_index == 10)
@@ -77,7 +77,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     assert_eq!(executed(&program.kill()), (1..=10).collect::<Vec<_>>());
     // After a kill, the replicator has either its previous log or the snapshot.
     for life in 0.. {
-        let program = Program::start(directory.path());
+        let program = TestReplicatorProcess::start(directory.path());
         let mut node = MockNode::open(program.clients, NODE_1).await;
         let position = node.position().await;
         let last = position.last.unwrap();
@@ -96,7 +96,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
         }
         program.kill();
     }
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 100).await;
     node.feed(&log.0[100..], 110).await;
     node.progress(|progress| progress.durable_executed_index == 110)
@@ -116,7 +116,11 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
         assert_dropped(&client.watch(watch).await.unwrap_err(), 101);
     }
     let mut read = client.read(stale(101)).await.unwrap().into_inner();
-    let message = timeout(LONG, read.message()).await.unwrap().unwrap().unwrap();
+    let message = timeout(WAIT_TIMEOUT, read.message())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert_eq!(message.operations.len(), 10);
     let status: serde_json::Value = serde_json::from_str(&program.get("/status").1).unwrap();
     assert_eq!(status["first_index"], 101);
@@ -124,11 +128,11 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
 
 #[test_support::test]
 async fn a_restored_replicator_reports_it_and_continues_at_once() {
-    let log = Log::numbered(60);
-    let chunk = snapshot_of(&Log(log.0[..50].to_vec())).await;
+    let log = MockNodeLog::numbered(60);
+    let chunk = snapshot_of(&MockNodeLog(log.0[..50].to_vec())).await;
     let snapshot = chunk.snapshot.unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     // A watch from the beginning, whose next operations are dropped by the snapshot.
     let mut client = program.operation_log().await;
     let mut watch = client.watch(WatchRequest::default()).await.unwrap().into_inner();
@@ -144,7 +148,10 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
     assert_eq!(executed(&lines), (51..=60).collect::<Vec<_>>());
     let told = "Node 1 restored its replicator from a snapshot at index 50";
     assert!(lines.iter().any(|line| line == told), "{lines:#?}");
-    assert_dropped(&timeout(LONG, watch.message()).await.unwrap().unwrap_err(), 51);
+    assert_dropped(
+        &timeout(WAIT_TIMEOUT, watch.message()).await.unwrap().unwrap_err(),
+        51,
+    );
     let (_, metrics) = program.get("/metrics");
     for expected in ["snapshots_restored_total 1", "first_index 51"] {
         let line = format!("raft_replicator_{expected}\n");
@@ -155,9 +162,9 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
 #[test_support::test]
 async fn an_invalid_snapshot_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    node.feed(&Log::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0, 3).await;
     node.progress(|progress| progress.durable_executed_index == 3)
         .await;
     let place = |index| Place {
@@ -189,10 +196,10 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     let directory = tempfile::tempdir().unwrap();
     let mut little = command(directory.path());
     little.args(["--retain-bytes", "1"]);
-    let program = Program::spawn(little);
+    let program = TestReplicatorProcess::spawn(little);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let mut client = program.operation_log().await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     let mut dropped = None;
     // The size of segments depends on the volume, and so does the number of operations.
     while dropped.is_none() {
@@ -203,7 +210,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
             node.progress(|progress| progress.durable_executed_index == last.index)
                 .await;
             let index = last.index;
-            node.say(Message::SnapshotKept(SnapshotKept { index })).await;
+            node.send(Message::SnapshotKept(SnapshotKept { index })).await;
             let early = client.read(stale(1)).await;
             dropped = early.err().and_then(|status| first_index_of(&status));
             assert!(last.index < 1_000, "nothing is dropped");
@@ -211,7 +218,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     }
     let last = log.0.len() as u64;
     program.kill();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (_node, position) = MockNode::start(program.clients, last).await;
     let first = position.first_index;
     assert!(dropped.is_some_and(|dropped| dropped <= first));
@@ -223,7 +230,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     assert_dropped(&client.read(stale(first - 1)).await.unwrap_err(), first);
     let mut read = client.read(stale(first)).await.unwrap().into_inner();
     let mut next = first;
-    while let Some(message) = timeout(LONG, read.message()).await.unwrap().unwrap() {
+    while let Some(message) = timeout(WAIT_TIMEOUT, read.message()).await.unwrap().unwrap() {
         for operation in message.operations {
             let at = usize::try_from(next).unwrap() - 1;
             assert!((operation.index, &operation.data) == (next, &log.0[at].data));

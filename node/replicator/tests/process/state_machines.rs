@@ -14,24 +14,24 @@ use raftlog_proto::v1::{
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::mock_machine::{Machine, Serving};
-use crate::mock_node::{Log, MockNode, NODE_1};
-use crate::program::{LONG, Program, command};
+use crate::mock_machine::{MockMachineServer, MockStateMachine};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT, command};
 
 /// A replicator with a state machine at a socket in the same directory.
-struct Pod {
+struct StateMachineFixture {
     directory: TempDir,
-    machine: Machine,
-    serving: Option<Serving>,
-    program: Option<Program>,
+    machine: MockStateMachine,
+    server: Option<MockMachineServer>,
+    program: Option<TestReplicatorProcess>,
 }
 
-impl Pod {
+impl StateMachineFixture {
     fn start() -> Self {
         let mut pod = Self {
             directory: TempDir::new().unwrap(),
-            machine: Machine::default(),
-            serving: None,
+            machine: MockStateMachine::default(),
+            server: None,
             program: None,
         };
         pod.serve();
@@ -40,7 +40,7 @@ impl Pod {
     }
 
     fn serve(&mut self) {
-        self.serving = Some(self.machine.serve(&self.directory.path().join("socket")));
+        self.server = Some(self.machine.serve(&self.directory.path().join("socket")));
     }
 
     fn start_replicator(&mut self) {
@@ -48,10 +48,10 @@ impl Pod {
         let url = format!("unix://{}", self.directory.path().join("socket").display());
         command.args(["--executor", "state-machine", "--state-machine", &url]);
         command.args(["--retain-bytes", "1"]);
-        self.program = Some(Program::spawn(command));
+        self.program = Some(TestReplicatorProcess::spawn(command));
     }
 
-    fn program(&self) -> &Program {
+    fn program(&self) -> &TestReplicatorProcess {
         self.program.as_ref().unwrap()
     }
 
@@ -72,7 +72,7 @@ impl Pod {
     }
 }
 
-async fn feed(node: &MockNode, log: &Log, from: u64, to: u64) {
+async fn feed(node: &MockNode, log: &MockNodeLog, from: u64, to: u64) {
     let first = usize::try_from(from).unwrap();
     let last = usize::try_from(to).unwrap();
     node.feed(&log.0[first - 1..last], to).await;
@@ -80,8 +80,8 @@ async fn feed(node: &MockNode, log: &Log, from: u64, to: u64) {
 
 #[test_support::test]
 async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_killed() {
-    let log = Log::numbered(60);
-    let mut pod = Pod::start();
+    let log = MockNodeLog::numbered(60);
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     for round in 0..6 {
         let from = round * 10 + 1;
@@ -100,11 +100,11 @@ async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_kil
             }
             // The state machine is killed.
             1 => {
-                pod.serving.take();
+                pod.server.take();
                 pod.serve();
             }
             _ => {
-                pod.serving.take();
+                pod.server.take();
                 pod.program.take().unwrap().kill();
                 pod.start_replicator();
                 pod.serve();
@@ -123,8 +123,8 @@ async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_kil
 
 #[test_support::test]
 async fn a_failed_operation_is_reported_and_retried_until_it_succeeds() {
-    let log = Log::numbered(9);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(9);
+    let pod = StateMachineFixture::start();
     pod.machine.state().fails_at = Some(4);
     let (mut node, _) = pod.node(0).await;
     for index in 1..=9 {
@@ -156,8 +156,8 @@ async fn hashes_of_results_are_served_and_follow_the_state() {
     // The response is larger than a connection's window.
     const LAST: u64 = 20_000;
     const LOST_FROM: u64 = LAST - 5;
-    let log = Log::numbered(LAST);
-    let mut pod = Pod::start();
+    let log = MockNodeLog::numbered(LAST);
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, LAST).await;
     node.progress(|progress| progress.executed_index == LAST).await;
@@ -166,14 +166,14 @@ async fn hashes_of_results_are_served_and_follow_the_state() {
     assert_eq!(indexes, (1..=LAST).collect::<Vec<_>>());
     assert_eq!(pod.result_hashes(6).await, before[5..]);
 
-    pod.serving.take();
+    pod.server.take();
     {
         let mut state = pod.machine.state();
         state.index = LOST_FROM - 1;
         state.version = " again";
     }
     pod.serve();
-    let again = timeout(LONG, async {
+    let again = timeout(WAIT_TIMEOUT, async {
         loop {
             let now = pod.result_hashes(0).await;
             if now.len() == before.len() && now != before {
@@ -201,8 +201,8 @@ async fn hashes_of_results_are_served_and_follow_the_state() {
 
 #[test_support::test]
 async fn an_operation_with_a_result_of_any_length_is_applied_once() {
-    let log = Log::numbered(3);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(3);
+    let pod = StateMachineFixture::start();
     pod.machine.state().long_result_at = Some(2);
     let (mut node, _) = pod.node(0).await;
     for index in 1..=3 {
@@ -217,15 +217,15 @@ async fn an_operation_with_a_result_of_any_length_is_applied_once() {
         .await;
 }
 
-/// The failure used to be reported until the next operation, which may take days.
+/// The failure has to be cleared without waiting for the next operation, which may take days.
 #[test_support::test]
 async fn a_failure_ends_when_the_state_machine_returns_without_a_new_operation() {
-    let log = Log::numbered(3);
-    let mut pod = Pod::start();
+    let log = MockNodeLog::numbered(3);
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 3).await;
     node.progress(|progress| progress.executed_index == 3).await;
-    pod.serving.take();
+    pod.server.take();
     let failure = |status: &ExecutorStatus| status.failure.as_ref().map(|failure| failure.index);
     node.executor(|status| failure(status) == Some(0)).await;
     pod.serve();
@@ -236,8 +236,8 @@ async fn a_failure_ends_when_the_state_machine_returns_without_a_new_operation()
 /// A state machine that connects again can still fail at the operation.
 #[test_support::test]
 async fn a_failure_is_reported_until_the_operation_is_applied() {
-    let log = Log::numbered(3);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(3);
+    let pod = StateMachineFixture::start();
     pod.machine.state().fails_at = Some(3);
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 3).await;
@@ -249,26 +249,26 @@ async fn a_failure_is_reported_until_the_operation_is_applied() {
 
 #[test_support::test]
 async fn a_state_machine_answers_queries_or_refuses_them() {
-    let log = Log::numbered(3);
-    let mut pod = Pod::start();
+    let log = MockNodeLog::numbered(3);
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 3).await;
     node.progress(|progress| progress.executed_index == 3).await;
-    let answer = node.query(1, "count").await;
-    assert_eq!((answer.index, &answer.result[..]), (3, &b"3"[..]));
+    let response = node.query(1, "count").await;
+    assert_eq!((response.index, &response.result[..]), (3, &b"3"[..]));
     for (query, why) in [("", QueryRefusal::Invalid), ("more", QueryRefusal::OutOfRange)] {
-        let answer = node.query(2, query).await;
-        assert_eq!(answer.refused.unwrap().why(), why, "{query}");
+        let response = node.query(2, query).await;
+        assert_eq!(response.refused.unwrap().why(), why, "{query}");
     }
-    pod.serving.take();
+    pod.server.take();
     node.executor(|status| !status.connected).await;
-    let answer = node.query(3, "count").await;
-    assert_eq!(answer.refused.unwrap().why(), QueryRefusal::Busy);
+    let response = node.query(3, "count").await;
+    assert_eq!(response.refused.unwrap().why(), QueryRefusal::Busy);
 }
 
 /// Requests a snapshot, and returns it with all its bytes.
 async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
-    node.say(Message::TakeSnapshot(TakeSnapshot { id })).await;
+    node.send(Message::TakeSnapshot(TakeSnapshot { id })).await;
     let mut of = None;
     let mut bytes = Vec::new();
     loop {
@@ -298,10 +298,10 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
     let value = "v".repeat(900);
     let envelope = Envelope::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
     let data = vec![Bytes::from_static(b"paid"); 1_024];
-    let mut log = Log::numbered(1);
+    let mut log = MockNodeLog::numbered(1);
     log.submit(&envelope, &data);
     log.submit(&envelope, &data);
-    let mut pod = Pod::start();
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 10).await;
     node.progress(|progress| progress.durable_executed_index == 10)
@@ -312,8 +312,8 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
     pod.start_replicator();
     let (mut node, _) = pod.node(10).await;
     node.executor(|status| status.connected).await;
-    node.say(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
-    // The answer shows that the replicator has taken the request.
+    node.send(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
+    // The response shows that the replicator has taken the request.
     assert_eq!(node.query(1, "count").await.result, "10");
     feed(&node, &log, 11, 2_048).await;
     let (of, _) = snapshot(&mut node, 1).await;
@@ -380,13 +380,13 @@ async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whol
 #[test_support::test]
 async fn failed_copies_are_reported_and_hold_up_no_operations() {
     const OPERATIONS: u64 = 30;
-    let log = Log::numbered(OPERATIONS);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(OPERATIONS);
+    let pod = StateMachineFixture::start();
     pod.machine.state().has_no_snapshots = true;
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 1).await;
     node.progress(|progress| progress.executed_index == 1).await;
-    node.say(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
+    node.send(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
     let status = node.executor(|status| status.snapshot_failure.is_some()).await;
     let message = status.snapshot_failure.unwrap().message;
     assert!(message.ends_with(": no snapshots"), "{message:?}");
@@ -404,7 +404,7 @@ async fn failed_copies_are_reported_and_hold_up_no_operations() {
 }
 
 async fn restore(node: &MockNode, of: Snapshot, bytes: &[u8]) {
-    node.say(Message::Start(Start {
+    node.send(Message::Start(Start {
         action: Some(start::Action::Restore(of)),
         commit_index: of.place.unwrap().index,
         attributes_from: 0,
@@ -413,7 +413,7 @@ async fn restore(node: &MockNode, of: Snapshot, bytes: &[u8]) {
     .await;
     let mut offset = 0;
     for piece in bytes.chunks(700_000) {
-        node.say(Message::Restore(SnapshotChunk {
+        node.send(Message::Restore(SnapshotChunk {
             offset,
             data: Bytes::copy_from_slice(piece),
             ..SnapshotChunk::default()
@@ -424,7 +424,7 @@ async fn restore(node: &MockNode, of: Snapshot, bytes: &[u8]) {
 }
 
 /// Connects again until the replicator reports that it needs state.
-async fn open_until_it_needs_state(pod: &Pod) -> MockNode {
+async fn open_until_it_needs_state(pod: &StateMachineFixture) -> MockNode {
     loop {
         let mut node = MockNode::open(pod.program().clients, NODE_1).await;
         let position = node.position().await;
@@ -432,7 +432,7 @@ async fn open_until_it_needs_state(pod: &Pod) -> MockNode {
             return node;
         }
         let resume_from = position.last.unwrap_or_default().index + 1;
-        node.say(Message::Start(Start {
+        node.send(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: 0,
             attributes_from: 0,
@@ -445,8 +445,8 @@ async fn open_until_it_needs_state(pod: &Pod) -> MockNode {
 
 #[test_support::test]
 async fn a_snapshot_has_the_state_and_another_state_machine_continues_from_it() {
-    let log = Log::numbered(9);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(9);
+    let pod = StateMachineFixture::start();
     let state: Vec<u8> = (0..5_000_000_u32).flat_map(u32::to_le_bytes).collect();
     pod.machine.state().bytes.clone_from(&state);
     let (mut node, _) = pod.node(0).await;
@@ -458,7 +458,7 @@ async fn a_snapshot_has_the_state_and_another_state_machine_continues_from_it() 
     assert_eq!((&bytes[..2], bytes[2..] == state), (&[1, 4][..], true));
 
     // A new pod gets the snapshot and the operations after it.
-    let other = Pod::start();
+    let other = StateMachineFixture::start();
     let mut node = MockNode::open(other.program().clients, NODE_1).await;
     node.position().await;
     restore(&node, of, &bytes).await;
@@ -472,31 +472,32 @@ async fn a_snapshot_has_the_state_and_another_state_machine_continues_from_it() 
 #[test_support::test]
 async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     // More than the two segments that are always kept, with the least retention.
-    let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 200));
-    let mut pod = Pod::start();
+    let log = MockNodeLog::of(std::iter::repeat_n(vec![7; 1 << 20], 200));
+    let mut pod = StateMachineFixture::start();
     let (mut node, _) = pod.node(0).await;
     for index in 1..=200 {
         feed(&node, &log, index, index).await;
     }
     node.progress(|progress| progress.executed_index == 200).await;
     // The state machine starts without state, and the log still has all operations.
-    pod.serving.take();
-    pod.machine = Machine::default();
+    pod.server.take();
+    pod.machine = MockStateMachine::default();
     pod.serve();
     node.progress(|progress| progress.executed_index < 200).await;
     node.progress(|progress| progress.durable_executed_index == 200)
         .await;
     assert_eq!(pod.machine.indexes(), (1..=200).collect::<Vec<_>>());
     let (of, bytes) = snapshot(&mut node, 1).await;
-    node.say(Message::SnapshotKept(SnapshotKept { index: 200 })).await;
+    node.send(Message::SnapshotKept(SnapshotKept { index: 200 }))
+        .await;
     // The log is compacted, and the state is lost again.
     pod.program().lines.wait("less of the log", |lines| {
         lines
             .iter()
             .any(|line| line.contains("earlier ones are in snapshots"))
     });
-    pod.serving.take();
-    pod.machine = Machine::default();
+    pod.server.take();
+    pod.machine = MockStateMachine::default();
     pod.serve();
     let ended = node.ended().await;
     assert!(ended.message().contains("needs a snapshot"), "{ended:?}");
@@ -504,7 +505,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     restore(&node, of, &bytes).await;
     let position = node.position_again().await;
     assert_eq!(position.last.unwrap().index, 200);
-    node.say(Message::Start(Start {
+    node.send(Message::Start(Start {
         action: Some(start::Action::ResumeFrom(201)),
         commit_index: 200,
         attributes_from: 0,
@@ -518,8 +519,8 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
 
 #[test_support::test]
 async fn the_state_of_another_cluster_is_refused_and_no_operation_is_applied() {
-    let log = Log::numbered(3);
-    let pod = Pod::start();
+    let log = MockNodeLog::numbered(3);
+    let pod = StateMachineFixture::start();
     {
         let mut state = pod.machine.state();
         state.cluster_id = 0xbad;

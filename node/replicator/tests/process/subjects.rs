@@ -14,20 +14,20 @@ use raftlog_proto::v1::{
 };
 use tonic::{Code, Status};
 
-use crate::history::{behind, from, message, metric, read_to, start, watch};
-use crate::mock_node::{Log, MockNode, NODE_1};
-use crate::program::{LONG, Program};
-use crate::watchers::narrow;
+use crate::history::{from, message, metric, read_to, resume_after, start, watch};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT};
+use crate::watchers::small_window_client;
 
 const MIB: usize = 1 << 20;
 
-fn append(log: &mut Log, subject: &str, bytes: usize) {
+fn append(log: &mut MockNodeLog, subject: &str, bytes: usize) {
     let envelope = Envelope::new(subject, [("type", "placed")]).unwrap();
     log.submit(&envelope, &[Bytes::from(vec![b'x'; bytes])]);
 }
 
 /// Feeds the operations after `fed`, and waits until they are executed and on disk.
-async fn feed(node: &mut MockNode, log: &Log, fed: usize) {
+async fn feed(node: &mut MockNode, log: &MockNodeLog, fed: usize) {
     let together = if log.0[fed..].iter().any(|it| it.data.len() > MIB / 8) {
         2
     } else {
@@ -65,7 +65,7 @@ fn indexes(operations: &[LoggedOperation]) -> Vec<u64> {
 }
 
 /// Returns the indexes of the operations, and the last `searched_through`.
-async fn read(program: &Program, request: ReadRequest) -> Result<(Vec<u64>, u64), Status> {
+async fn read(program: &TestReplicatorProcess, request: ReadRequest) -> Result<(Vec<u64>, u64), Status> {
     let mut stream = program.operation_log().await.read(request).await?.into_inner();
     let mut all = Vec::new();
     let mut through = None;
@@ -79,7 +79,7 @@ async fn read(program: &Program, request: ReadRequest) -> Result<(Vec<u64>, u64)
 
 /// Returns the last indexes, and the first and last operation that were searched.
 async fn look_up(
-    program: &Program,
+    program: &TestReplicatorProcess,
     through: u64,
     asked: &[(&str, u64)],
 ) -> Result<(Vec<u64>, u64, u64), Status> {
@@ -93,23 +93,31 @@ async fn look_up(
         conditions: asked.iter().map(condition).collect(),
     };
     let client = ReplicatorClient::connect(format!("http://{}", program.clients)).await;
-    let answer = client.unwrap().look_up_subjects(request).await?.into_inner();
-    Ok((answer.last_indexes, answer.first_index, answer.searched_through))
+    let response = client.unwrap().look_up_subjects(request).await?.into_inner();
+    Ok((
+        response.last_indexes,
+        response.first_index,
+        response.searched_through,
+    ))
 }
 
 /// Like [`look_up`], but asks again while the index is being built.
-async fn looked_up(program: &Program, through: u64, asked: &[(&str, u64)]) -> (Vec<u64>, u64, u64) {
+async fn looked_up(
+    program: &TestReplicatorProcess,
+    through: u64,
+    asked: &[(&str, u64)],
+) -> (Vec<u64>, u64, u64) {
     let began = Instant::now();
     loop {
         match look_up(program, through, asked).await {
-            Err(late) if late.code() == Code::Unavailable && began.elapsed() < LONG => {}
-            answer => return answer.unwrap(),
+            Err(late) if late.code() == Code::Unavailable && began.elapsed() < WAIT_TIMEOUT => {}
+            response => return response.unwrap(),
         }
     }
 }
 
 /// Compares reads with a search through `subjects`, which has the subject of each operation.
-async fn assert_reads(program: &Program, subjects: &[String]) {
+async fn assert_reads(program: &TestReplicatorProcess, subjects: &[String]) {
     let end = subjects.len() as u64;
     for filter in [
         of(&["hot"], &[]),
@@ -185,7 +193,7 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
             .filter(|path| path.to_string_lossy().contains("/subjects-"))
             .collect::<Vec<_>>()
     };
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     assert_eq!(read(&program, of(&["hot"], &[])).await.unwrap(), (vec![], 0));
     for (limit, last) in [(1, 0), (0, 1)] {
@@ -196,7 +204,7 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
         };
         assert_eq!(read(&program, counted).await.unwrap(), (vec![], 0));
     }
-    let mut log = Log::numbered(10);
+    let mut log = MockNodeLog::numbered(10);
     let mut subjects = vec![String::new(); 10];
     for number in 11..=3_000 {
         subjects.push(match number % 4 {
@@ -231,7 +239,7 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
     assert_eq!(first.attributes_hash, log.0[11].attributes_hash);
     let began = Instant::now();
     while metric(&program, "subject_index_files") == 0 {
-        assert!(began.elapsed() < LONG, "no file is written");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "no file is written");
     }
     program.kill();
 
@@ -241,7 +249,7 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
     let half = bytes.len() / 2;
     bytes[..half].iter_mut().step_by(64).for_each(|byte| *byte ^= 1);
     std::fs::write(&path, bytes).unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let _node = MockNode::start(program.clients, 3_000).await;
     assert_reads(&program, &subjects).await;
     assert_eq!(metric(&program, "subject_index_discarded_files_total"), 1);
@@ -252,8 +260,8 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
         ..of(&[], &[])
     };
     for request in [both, of(&[""], &[]), of(&["a"], &["b"; 64]), of(&[], &["a\tb"])] {
-        let refused = read(&program, request).await.unwrap_err();
-        assert_eq!(reason_of(&refused).as_deref(), Some(reason::INVALID_REQUEST));
+        let rejected = read(&program, request).await.unwrap_err();
+        assert_eq!(reason_of(&rejected).as_deref(), Some(reason::INVALID_REQUEST));
     }
     let too_many = look_up(&program, 0, &vec![("a", 0); 4_097]).await.unwrap_err();
     assert_eq!(too_many.code(), Code::InvalidArgument);
@@ -263,9 +271,9 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
 async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     const WATCHES: u64 = 200;
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     append(&mut log, "other", 1);
     feed(&mut node, &log, 0).await;
     let mut client = program.operation_log().await;
@@ -302,7 +310,7 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     // The node confirms its contact with a leader, so that the watch lasts until its keep-alive message.
     let idle = loop {
         tokio::select! {
-            () = node.answer_read_index(Some(WATCHES + 3)) => {}
+            () = node.serve_read_index(Some(WATCHES + 3)) => {}
             idle = message(&mut watches[0]) => match idle.unwrap() {
                 idle if idle.searched_through == Some(WATCHES + 3) => break idle,
                 idle => assert!(idle.operations.is_empty()),
@@ -315,7 +323,7 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
         (&token, &[WATCHES + 3, WATCHES + 4][..]),
         (&idle.resume_token, &[WATCHES + 4]),
     ] {
-        let mut resumed = watch(&program, with(behind(token), "other")).await.unwrap();
+        let mut resumed = watch(&program, with(resume_after(token), "other")).await.unwrap();
         assert_eq!(indexes(&read_to(&mut resumed, WATCHES + 4).await.0), expected);
     }
 }
@@ -325,9 +333,9 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     // Feeds large operations until the log begins after `index`.
-    let drop_beyond = async |node: &mut MockNode, log: &mut Log, index: u64| loop {
+    let drop_beyond = async |node: &mut MockNode, log: &mut MockNodeLog, index: u64| loop {
         let mut client = program.operation_log().await;
         let status = client.get_log_status(GetLogStatusRequest::default()).await;
         let dropped = status.unwrap().into_inner().dropped_index;
@@ -343,7 +351,7 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
         }
         feed(node, log, fed).await;
         let index = log.0.len() as u64;
-        node.say(Message::SnapshotKept(SnapshotKept { index })).await;
+        node.send(Message::SnapshotKept(SnapshotKept { index })).await;
     };
     // Operations from before level 3 have no subject, so it does not matter that they are gone.
     let dropped = drop_beyond(&mut node, &mut log, 0).await;
@@ -362,7 +370,7 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
         (vec![a[1]], dropped + 1, end)
     );
 
-    let mut client = narrow(&program).await;
+    let mut client = small_window_client(&program).await;
     let mut stalled = Vec::new();
     for subject in ["a"].into_iter().chain(["large"; 20]) {
         stalled.push(client.watch(with(from(0), subject)).await.unwrap().into_inner());
@@ -387,8 +395,8 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
             Some(dropped + 1)
         );
     }
-    let refused = watch(&program, with(from(0), "a")).await.unwrap_err();
-    assert_eq!(refused.code(), Code::OutOfRange);
+    let rejected = watch(&program, with(from(0), "a")).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::OutOfRange);
     let end = log.0.len() as u64;
     assert_eq!(read(&program, last(1, "large")).await.unwrap(), (vec![end], end));
     assert_eq!(

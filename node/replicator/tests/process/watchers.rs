@@ -9,14 +9,14 @@ use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::history::{behind, feed, from, message, metric, read_to, start, watch};
-use crate::mock_node::{Log, MockNode};
-use crate::program::{Program, command};
+use crate::history::{feed, from, message, metric, read_to, resume_after, start, watch};
+use crate::mock_node::{MockNode, MockNodeLog};
+use crate::program::{TestReplicatorProcess, command};
 
 const MIB: u64 = 1 << 20;
 
 /// A client that takes only 4 KiB of a stream before it is read.
-pub(crate) async fn narrow(program: &Program) -> OperationLogClient<Channel> {
+pub(crate) async fn small_window_client(program: &TestReplicatorProcess) -> OperationLogClient<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{}", program.clients)).unwrap();
     let endpoint = endpoint
         .initial_stream_window_size(4 << 10)
@@ -25,9 +25,9 @@ pub(crate) async fn narrow(program: &Program) -> OperationLogClient<Channel> {
 }
 
 /// Checks that an archiver, a finite watch and the read of an operation are served, and another watch is not.
-async fn assert_only_watches_are_refused(program: &Program, last: u64) {
-    let refused = watch(program, from(1)).await.unwrap_err();
-    assert_eq!(reason_of(&refused).as_deref(), Some(reason::BACKPRESSURE));
+async fn assert_only_watches_are_rejected(program: &TestReplicatorProcess, last: u64) {
+    let rejected = watch(program, from(1)).await.unwrap_err();
+    assert_eq!(reason_of(&rejected).as_deref(), Some(reason::BACKPRESSURE));
     for request in [
         WatchRequest {
             archiver: true,
@@ -70,10 +70,10 @@ async fn stalled_watches_take_little_memory_keep_nobody_out_and_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--watchers-max", &WATCHES.to_string()]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     feed(&mut node, &mut log, OPERATIONS.try_into().unwrap()).await;
-    let before = program.most_memory();
-    let mut client = narrow(&program).await;
+    let before = program.peak_memory();
+    let mut client = small_window_client(&program).await;
     let mut stalled = Vec::new();
     for number in 0..WATCHES {
         stalled.push(
@@ -84,8 +84,8 @@ async fn stalled_watches_take_little_memory_keep_nobody_out_and_lose_nothing() {
                 .into_inner(),
         );
     }
-    assert_only_watches_are_refused(&program, OPERATIONS).await;
-    // The last watch gets its message after all others have got theirs, and the first has given its message up by then.
+    assert_only_watches_are_rejected(&program, OPERATIONS).await;
+    // The last watch gets its message after all others have got theirs, and the message of the first has been evicted by then.
     for number in [WATCHES - 1, 0] {
         let got = message(&mut stalled[usize::try_from(number).unwrap()])
             .await
@@ -99,7 +99,7 @@ async fn stalled_watches_take_little_memory_keep_nobody_out_and_lose_nothing() {
     }
     assert!(metric(&program, "watch_messages_read_again_total") > 0);
     assert!(metric(&program, "watch_buffer_bytes") <= 32 * MIB);
-    let grown = program.most_memory() - before;
+    let grown = program.peak_memory() - before;
     assert!(grown < 64 * MIB, "{} MiB", grown / MIB);
 }
 
@@ -108,9 +108,9 @@ async fn a_watch_that_gave_its_message_up_learns_that_it_was_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let mut log = Log::default();
+    let mut log = MockNodeLog::default();
     feed(&mut node, &mut log, 2).await;
-    let mut client = narrow(&program).await;
+    let mut client = small_window_client(&program).await;
     let mut stalled = Vec::new();
     for _ in 0..16 {
         stalled.push(client.watch(from(1)).await.unwrap().into_inner());
@@ -135,21 +135,21 @@ async fn watches_leave_half_of_the_connections_to_others() {
         .arg(unlimited.get_program())
         .args(unlimited.get_args())
         .stdout(Stdio::piped());
-    let program = Program::spawn(limited);
+    let program = TestReplicatorProcess::spawn(limited);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    feed(&mut node, &mut Log::default(), 1).await;
+    feed(&mut node, &mut MockNodeLog::default(), 1).await;
     // The port has a quarter of 128 connections.
     let mut watches = Vec::new();
     for _ in 0..16 {
         watches.push(watch(&program, from(2)).await.unwrap());
     }
-    assert_only_watches_are_refused(&program, 1).await;
+    assert_only_watches_are_rejected(&program, 1).await;
 }
 
 #[test_support::test]
 async fn watches_at_the_end_of_the_log_share_their_messages() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (node, _) = MockNode::start(program.clients, 0).await;
     let mut client = program.operation_log().await;
     let mut watches = Vec::new();
@@ -163,7 +163,7 @@ async fn watches_at_the_end_of_the_log_share_their_messages() {
         message(&mut stream).await.unwrap();
         watches.push(stream);
     }
-    node.feed(&Log::numbered(3).0, 3).await;
+    node.feed(&MockNodeLog::numbered(3).0, 3).await;
     for stream in &mut watches {
         assert_eq!(read_to(stream, 3).await.0.len(), 3);
     }
@@ -173,9 +173,9 @@ async fn watches_at_the_end_of_the_log_share_their_messages() {
 #[test_support::test]
 async fn an_idle_watch_sends_its_position_on_request() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = TestReplicatorProcess::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let log = Log::numbered(3);
+    let log = MockNodeLog::numbered(3);
     node.feed(&log.0, 2).await;
     node.progress(|progress| progress.executed_index == 2).await;
     let token = read_to(&mut watch(&program, from(1)).await.unwrap(), 2).await.1;
@@ -193,7 +193,7 @@ async fn an_idle_watch_sends_its_position_on_request() {
     let mut plain = watch(&program, from(3)).await.unwrap();
     let mut watches = [
         (open(from(3)).await, &*token),
-        (open(behind(&token)).await, &token),
+        (open(resume_after(&token)).await, &token),
         (open(from(9)).await, ""),
     ];
     tokio::select! {
@@ -205,7 +205,7 @@ async fn an_idle_watch_sends_its_position_on_request() {
                 }
             }
         } => {}
-        () = async { loop { node.answer_read_index(Some(2)).await; } } => {}
+        () = async { loop { node.serve_read_index(Some(2)).await; } } => {}
     }
     node.feed(&[], 3).await;
     assert_eq!(message(&mut plain).await.unwrap().operations.len(), 1);

@@ -11,7 +11,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ConsumersControl, FromReplicator, LogOperation};
-use raftlog_replicator::core::{Event, FetchId};
+use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
 use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -357,7 +357,7 @@ impl Cluster {
                 let id = FetchId(consuming.last_fetch);
                 let until = self.now + FETCH_WAIT;
                 consuming.fetches.insert(id.0, Fetch { reader, read, until });
-                let fetch = Event::Fetch {
+                let fetch = ReplicatorCoreEvent::Fetch {
                     id,
                     from,
                     to,

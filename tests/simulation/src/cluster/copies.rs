@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_core::CopyRequest;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{COPIED_BYTES_MAX, CopiedOperations, LogOperation};
-use raftlog_replicator::core::{Event, FetchId};
+use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
 use rand::RngExt;
 
 use super::Cluster;
@@ -53,7 +53,7 @@ impl Cluster {
         }
         self.copies.fetches += 1;
         let id = COPY_FETCHES_AFTER + self.copies.fetches;
-        let fetch = Event::Fetch {
+        let fetch = ReplicatorCoreEvent::Fetch {
             id: FetchId(id),
             from: call.request.first,
             to: call.request.last,

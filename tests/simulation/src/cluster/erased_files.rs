@@ -107,7 +107,7 @@ impl Cluster {
         };
         let number = self.core.iter().copied().find(is_behind)?;
         let replicator = self.pods[&number].replicator.as_ref();
-        let progress = replicator.map(raftlog_replicator::core::Replicator::erasure);
+        let progress = replicator.map(raftlog_replicator::core::ReplicatorCore::erasure);
         Some(format!(
             "{last} at pod {number}, whose replicator has {progress:?}"
         ))

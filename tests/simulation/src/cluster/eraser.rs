@@ -8,7 +8,7 @@ use raftlog_core::{Input, Proposal, Request};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
-use raftlog_replicator::core::{Event, FetchId};
+use raftlog_replicator::core::{FetchId, ReplicatorCoreEvent};
 use rand::RngExt as _;
 
 use super::Cluster;
@@ -155,7 +155,7 @@ impl Cluster {
             return;
         };
         let from = OperationIndex(self.random.random_range(first.0..=last.0));
-        let fetch = Event::Fetch {
+        let fetch = ReplicatorCoreEvent::Fetch {
             id: FetchId(from.0),
             from,
             to: last,
@@ -174,15 +174,18 @@ impl Cluster {
         };
         let own = replicator.erasure();
         if !self.has_healed() && self.one_in(3) {
-            self.command_replicator(number, Event::EraseNow(self.invariants.erasures.last));
+            self.command_replicator(
+                number,
+                ReplicatorCoreEvent::EraseNow(self.invariants.erasures.last),
+            );
             // A scrub must not take a chunk for outdated while a pass replaces it.
-            self.command_replicator(number, Event::Scrub);
+            self.command_replicator(number, ReplicatorCoreEvent::Scrub);
         } else if own.erased_through < own.last {
-            self.command_replicator(number, Event::EraseNow(own.last));
+            self.command_replicator(number, ReplicatorCoreEvent::EraseNow(own.last));
         }
     }
 
-    fn command_replicator(&mut self, number: NodeNumber, event: Event) {
+    fn command_replicator(&mut self, number: NodeNumber, event: ReplicatorCoreEvent) {
         let pod = self.pod(number);
         if let (Some(replicator), None) = (&mut pod.replicator, &pod.suspended) {
             replicator.handle(event);

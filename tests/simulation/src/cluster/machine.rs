@@ -10,7 +10,9 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     ExecutorQueryRejection, FromReplicator, QueryRejectionKind, SnapshotChunk, StateSnapshot,
 };
-use raftlog_replicator::core::{Effect, Event, ReplicatorStreamId, Snapshot};
+use raftlog_replicator::core::{
+    OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,
+};
 use rand::RngExt;
 
 use super::{Cluster, violation};
@@ -62,7 +64,7 @@ impl Cluster {
         pod.machine.link = Link::Attached;
         let applied = pod.machine.state.applied;
         let cluster = pod.machine.cluster;
-        replicator.handle(Event::Executor(ExecutorEvent::ExecutorAttached {
+        replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorAttached {
             applied,
             cluster,
         }));
@@ -100,14 +102,17 @@ impl Cluster {
         pod.machine.copying = None;
         let event = match std::mem::take(&mut pod.machine.link) {
             Link::Disconnected => None,
-            Link::Attached => Some(Event::Executor(ExecutorEvent::ExecutorDetached)),
+            Link::Attached => Some(ReplicatorCoreEvent::Executor(ExecutorEvent::ExecutorDetached)),
             Link::Restoring(restoring) => {
                 let restore = restoring.restore;
                 if restoring.is_complete() && is_stored {
                     self.restore(number, &restoring);
                 }
                 let result = Err(anyhow::anyhow!("the connection ended"));
-                Some(Event::Executor(ExecutorEvent::Restored { restore, result }))
+                Some(ReplicatorCoreEvent::Executor(ExecutorEvent::Restored {
+                    restore,
+                    result,
+                }))
             }
         };
         if let (Some(event), Some(replicator), true) = (event, &mut self.pod(number).replicator, notifies) {
@@ -157,7 +162,7 @@ impl Cluster {
         let done = executing.partition_point(|(operation, _)| operation.index <= through);
         self.apply_operations(number, done);
         if let (1.., Some(replicator)) = (done, &mut self.pod(number).replicator) {
-            replicator.handle(Event::Executor(ExecutorEvent::Executed { through }));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Executed { through }));
             self.report_deadline(number);
             self.report_outputs(number);
         }
@@ -212,7 +217,7 @@ impl Cluster {
         if state.applied == at {
             pod.machine.copying = Some(state.encode());
             pod.machine.copy_requested = None;
-            replicator.handle(Event::Executor(ExecutorEvent::CopyBegun));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::CopyBegun));
             self.schedule_step(number, Duration::from_millis(300), MachineStep::EndCopy);
         }
     }
@@ -224,16 +229,23 @@ impl Cluster {
             return;
         };
         if fails {
-            return replicator.handle(Event::Executor(ExecutorEvent::Copied { bytes: None }));
+            return replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Copied {
+                bytes: None,
+            }));
         }
         let bytes = Some(copy.len() as u64);
         pod.machine.spool = copy;
-        replicator.handle(Event::Executor(ExecutorEvent::Copied { bytes }));
+        replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Copied { bytes }));
         self.count(Seen::Copied);
     }
 
     /// Sends the copy to the node in two pieces.
-    pub(super) fn say_copy(&mut self, number: NodeNumber, stream: ReplicatorStreamId, snapshot: &Snapshot) {
+    pub(super) fn say_copy(
+        &mut self,
+        number: NodeNumber,
+        stream: ReplicatorStreamId,
+        snapshot: &OutgoingExecutorSnapshot,
+    ) {
         let SnapshotState::Copied { header, bytes } = &snapshot.state else {
             unreachable!("the executor has a state")
         };
@@ -259,23 +271,23 @@ impl Cluster {
     }
 
     /// Carries out an effect of the replicator that concerns the state machine, except for operations.
-    pub(super) fn tell_machine(&mut self, number: NodeNumber, effect: Effect) {
+    pub(super) fn tell_machine(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
-            Effect::Executor(Order::Reattach) => {
+            ReplicatorCoreEffect::Executor(Order::Reattach) => {
                 self.detach_machine(number, true);
                 self.attach_soon(number, Duration::from_millis(100));
             }
-            Effect::Executor(Order::RefuseExecutor(why)) => {
+            ReplicatorCoreEffect::Executor(Order::RefuseExecutor(why)) => {
                 let what = format!("replicator {number} rejects its state machine: {why}");
                 self.judge(violation("replicator accepts its state machine", what));
             }
-            Effect::Executor(Order::CopyState) => self.copy_state(number),
-            Effect::Executor(Order::FetchOutputs { after }) => {
+            ReplicatorCoreEffect::Executor(Order::CopyState) => self.copy_state(number),
+            ReplicatorCoreEffect::Executor(Order::FetchOutputs { after }) => {
                 // A slow answer may meet a crash, another request or another leader.
                 let takes = Duration::from_millis(if self.one_in(20) { 1_000 } else { 5 });
                 self.schedule_step(number, takes, MachineStep::Outputs(after));
             }
-            Effect::Executor(Order::RestoreBegin(Restore {
+            ReplicatorCoreEffect::Executor(Order::RestoreBegin(Restore {
                 id: restore,
                 position,
                 cluster,
@@ -291,8 +303,10 @@ impl Cluster {
                     taken: Vec::new(),
                 });
             }
-            Effect::Executor(Order::RestoreChunk(data)) => self.send_piece(number, data),
-            Effect::Executor(Order::RestoreAbort(restore)) => self.abort_restore(number, restore),
+            ReplicatorCoreEffect::Executor(Order::RestoreChunk(data)) => self.send_piece(number, data),
+            ReplicatorCoreEffect::Executor(Order::RestoreAbort(restore)) => {
+                self.abort_restore(number, restore)
+            }
             _ => {}
         }
     }
@@ -314,7 +328,7 @@ impl Cluster {
             return;
         };
         restoring.taken.extend_from_slice(&piece);
-        replicator.handle(Event::Executor(ExecutorEvent::RestoreTaken {
+        replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::RestoreTaken {
             restore: restoring.restore,
             bytes: piece.len(),
         }));
@@ -333,7 +347,10 @@ impl Cluster {
         pod.machine.epoch += 1;
         if let Some(replicator) = &mut pod.replicator {
             let result = Ok(());
-            replicator.handle(Event::Executor(ExecutorEvent::Restored { restore, result }));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Restored {
+                restore,
+                result,
+            }));
         }
         self.count(Seen::MachineRestored);
         self.attach_soon(number, Duration::from_millis(100));

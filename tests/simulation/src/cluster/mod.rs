@@ -464,7 +464,7 @@ impl Cluster {
                 let progress = pod
                     .replicator
                     .as_ref()
-                    .map(raftlog_replicator::core::Replicator::progress);
+                    .map(raftlog_replicator::core::ReplicatorCore::progress);
                 format!("pod {number} ({node}; replicator {progress:?})")
             })
             .collect();

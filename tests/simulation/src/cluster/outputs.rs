@@ -4,7 +4,7 @@ use raftlog_executors::ExecutorEvent;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::OutputBatch;
-use raftlog_replicator::core::Event;
+use raftlog_replicator::core::ReplicatorCoreEvent;
 use rand::RngExt;
 
 use super::Cluster;
@@ -18,7 +18,7 @@ impl Cluster {
         let pod = self.pod(number);
         if let Some(replicator) = pod.replicator.as_mut().filter(|_| has_outputs) {
             let last = pod.machine.state.last_output;
-            replicator.handle(Event::Executor(ExecutorEvent::Emitted(last)));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Emitted(last)));
         }
     }
 
@@ -29,7 +29,7 @@ impl Cluster {
         let pod = self.pod(number);
         if let Some(replicator) = &mut pod.replicator {
             let outputs = OutputBatch::new(after, pod.machine.state.outputs(after, count));
-            replicator.handle(Event::Executor(ExecutorEvent::Outputs(outputs)));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Outputs(outputs)));
         }
     }
 

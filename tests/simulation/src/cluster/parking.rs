@@ -11,7 +11,9 @@ use raftlog_executors::scheduler::{
 use raftlog_executors::{ExecutorEvent, Order, SnapshotState};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{FromReplicator, LogOperation, SnapshotChunk, StateSnapshot};
-use raftlog_replicator::core::{Effect, Event, ReplicatorStreamId, Snapshot};
+use raftlog_replicator::core::{
+    OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStreamId,
+};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
@@ -53,7 +55,7 @@ impl Cluster {
         self.books.entry(owner).or_default()
     }
 
-    fn tell_replicator(&mut self, number: NodeNumber, event: Event) {
+    fn tell_replicator(&mut self, number: NodeNumber, event: ReplicatorCoreEvent) {
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(event);
         }
@@ -65,35 +67,40 @@ impl Cluster {
                 changes,
                 ..Report::default()
             };
-            self.tell_replicator(number, Event::Executor(ExecutorEvent::Report(report)));
+            self.tell_replicator(
+                number,
+                ReplicatorCoreEvent::Executor(ExecutorEvent::Report(report)),
+            );
         }
     }
 
     /// Carries out an effect of the replicator that concerns parked operations.
-    pub(super) fn carry_out_parking(&mut self, number: NodeNumber, effect: Effect) {
+    pub(super) fn carry_out_parking(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
-            Effect::Parking(stream, report) => {
+            ReplicatorCoreEffect::Parking(stream, report) => {
                 self.say_to_node(number, stream, FromReplicator::Parking(report));
             }
-            Effect::Executor(Order::TakeOver {
+            ReplicatorCoreEffect::Executor(Order::TakeOver {
                 takeover,
                 leader_term,
             }) => self.take_over(number, takeover, leader_term),
-            Effect::Executor(Order::MayPark(may_park)) => {
+            ReplicatorCoreEffect::Executor(Order::MayPark(may_park)) => {
                 if let Some(turn) = &mut self.pod(number).turn {
                     turn.may_park = may_park;
                 }
             }
-            Effect::Executor(Order::Loaded(operations)) => self.retry(number, operations),
-            Effect::Executor(Order::Command { id, command }) => self.apply_command(number, id, &command),
-            Effect::Executor(Order::Decided(decided)) => {
+            ReplicatorCoreEffect::Executor(Order::Loaded(operations)) => self.retry(number, operations),
+            ReplicatorCoreEffect::Executor(Order::Command { id, command }) => {
+                self.apply_command(number, id, &command)
+            }
+            ReplicatorCoreEffect::Executor(Order::Decided(decided)) => {
                 if let Some(term) = self.pod(number).turn.as_ref().map(|turn| turn.term) {
                     for (index, _) in decided {
                         self.book(number).confirmed(index, term);
                     }
                 }
             }
-            Effect::Executor(Order::Answer(id, result)) => {
+            ReplicatorCoreEffect::Executor(Order::Answer(id, result)) => {
                 let dropped = self
                     .pod(number)
                     .turn
@@ -153,13 +160,16 @@ impl Cluster {
         if drops && !chosen.is_empty() {
             self.tell_replicator(
                 number,
-                Event::Executor(ExecutorEvent::Command(
+                ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
                     id,
                     Command::Drop(Selection::Indexes(chosen)),
                 )),
             );
         } else if !chosen.is_empty() && !std::mem::replace(&mut turn.is_loading, true) {
-            self.tell_replicator(number, Event::Executor(ExecutorEvent::LoadParked(chosen)));
+            self.tell_replicator(
+                number,
+                ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(chosen)),
+            );
         }
         self.attend_to_parked_soon(number, turn_number);
     }
@@ -179,7 +189,10 @@ impl Cluster {
         } else {
             report.answers.push((id, Err(Refused::NotParked(index))));
         }
-        self.tell_replicator(number, Event::Executor(ExecutorEvent::Report(report)));
+        self.tell_replicator(
+            number,
+            ReplicatorCoreEvent::Executor(ExecutorEvent::Report(report)),
+        );
     }
 
     fn retry(&mut self, number: NodeNumber, operations: Vec<LogOperation>) {
@@ -308,7 +321,7 @@ impl Cluster {
         &mut self,
         number: NodeNumber,
         stream: ReplicatorStreamId,
-        snapshot: Snapshot,
+        snapshot: OutgoingExecutorSnapshot,
     ) {
         let (mut state, chunk_bytes) = match snapshot.state {
             SnapshotState::Whole(state) => (state, usize::MAX),

@@ -8,7 +8,9 @@ use raftlog_history::LogConfig;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_replicate_log::{ConsumersControl, NodeHandshake, PROTOCOL_VERSION};
-use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, ReplicatorStreamId};
+use raftlog_replicator::core::{
+    ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEvent, ReplicatorStreamId,
+};
 use raftlog_time::MonotonicTime;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -215,7 +217,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn replicator_config(&self, number: NodeNumber) -> ReplicatorConfig {
+    pub(super) fn replicator_config(&self, number: NodeNumber) -> ReplicatorCoreConfig {
         let bytes_max = self.options.replicator_bytes_max;
         let planted = self.options.planted;
         // Little is kept for clients, so that logs are compacted.
@@ -242,7 +244,7 @@ impl Cluster {
         } else {
             ExecuteOn::EveryNode
         };
-        ReplicatorConfig {
+        ReplicatorCoreConfig {
             log: LogConfig {
                 cache_bytes: bytes_max / 2,
                 unpersisted_bytes_max: bytes_max,
@@ -263,7 +265,7 @@ impl Cluster {
                 parks,
                 ..ExecutionConfig::new(number)
             },
-            ..ReplicatorConfig::new(number)
+            ..ReplicatorCoreConfig::new(number)
         }
     }
 
@@ -275,7 +277,7 @@ impl Cluster {
         let config = self.replicator_config(number);
         let pod = self.pod(number);
         let corrupt = pod.replicator_disk.is_corrupt();
-        match Replicator::open(config, &mut pod.replicator_disk.content, &mut random) {
+        match ReplicatorCore::open(config, &mut pod.replicator_disk.content, &mut random) {
             Ok(replicator) => {
                 pod.replicator_life += 1;
                 pod.replicator = Some(replicator);
@@ -354,7 +356,7 @@ impl Cluster {
                     .handle(now, Input::Replicator(ReplicatorEvent::Closed));
             }
             if let Some(replicator) = &mut pod.replicator {
-                replicator.handle(Event::NodeClosed { stream });
+                replicator.handle(ReplicatorCoreEvent::NodeClosed { stream });
             }
             self.settle(number);
         }
@@ -402,7 +404,7 @@ impl Cluster {
         process
             .node
             .handle(now, Input::Replicator(ReplicatorEvent::Opened));
-        replicator.handle(Event::NodeOpened { stream, hello });
+        replicator.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
     }
 
     /// Carries out the outputs of both processes of a pod until there are none.
@@ -418,7 +420,7 @@ impl Cluster {
             let effects = pod
                 .replicator
                 .as_mut()
-                .map(Replicator::effects)
+                .map(ReplicatorCore::effects)
                 .unwrap_or_default();
             self.observe(number);
             self.observe_history(number);

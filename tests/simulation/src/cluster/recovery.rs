@@ -13,7 +13,10 @@ use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_replicate_log::{
     FromReplicator, LogOperation, NodeHandshake, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
 };
-use raftlog_replicator::core::{Config, Effect, Event, Replicator, ReplicatorStreamId, Snapshot};
+use raftlog_replicator::core::{
+    OutgoingExecutorSnapshot, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorStreamId,
+};
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::MonotonicTime;
@@ -41,8 +44,8 @@ pub(super) struct Survivor {
 struct Pair {
     node: Node,
     node_disk: MemoryDisk,
-    config: Config,
-    replicator: Replicator,
+    config: ReplicatorCoreConfig,
+    replicator: ReplicatorCore,
     replicator_disk: MemoryDisk,
     stream: ReplicatorStreamId,
     now: MonotonicTime,
@@ -94,7 +97,7 @@ impl Cluster {
                 ChaCha8Rng::from_rng(&mut random),
             )?,
             node_disk,
-            replicator: Replicator::open(config.clone(), &mut replicator_disk, &mut random)?,
+            replicator: ReplicatorCore::open(config.clone(), &mut replicator_disk, &mut random)?,
             config,
             replicator_disk,
             stream: ReplicatorStreamId(0),
@@ -219,7 +222,7 @@ impl Pair {
     /// Runs until the replicator, and perhaps the node, report exactly this erasure as done.
     fn run_until_erased(&mut self, last: OperationIndex, includes_node: bool) -> anyhow::Result<()> {
         self.replicator
-            .handle(Event::EraseNow(self.replicator.erasure().last));
+            .handle(ReplicatorCoreEvent::EraseNow(self.replicator.erasure().last));
         for _ in 0..ROUNDS_MAX {
             self.run_round()?;
             if self.replicator.erasure().erased_through == last
@@ -244,7 +247,8 @@ impl Pair {
     fn connect(&mut self) {
         self.node
             .handle(self.now, Input::Replicator(ReplicatorEvent::Closed));
-        self.replicator.handle(Event::NodeClosed { stream: self.stream });
+        self.replicator
+            .handle(ReplicatorCoreEvent::NodeClosed { stream: self.stream });
         self.stream = ReplicatorStreamId(self.stream.0 + 1);
         let hello = NodeHandshake {
             cluster_id: self.node.cluster_id().expect("a recovered node is a member"),
@@ -255,7 +259,7 @@ impl Pair {
         };
         self.node
             .handle(self.now, Input::Replicator(ReplicatorEvent::Opened));
-        self.replicator.handle(Event::NodeOpened {
+        self.replicator.handle(ReplicatorCoreEvent::NodeOpened {
             stream: self.stream,
             hello,
         });
@@ -270,7 +274,8 @@ impl Pair {
                     .handle(self.now, Input::Disk(id, self.node_disk.execute(&op))),
                 Output::Replicator(message) => {
                     let message = ToReplicator::decode(message.encode())?;
-                    self.replicator.handle(Event::Received { stream, message });
+                    self.replicator
+                        .handle(ReplicatorCoreEvent::Received { stream, message });
                 }
                 Output::EndReplicatorStream(_) => self.connect(),
                 Output::Stop(why) => bail!("the node stops: {why}"),
@@ -283,18 +288,28 @@ impl Pair {
     fn carry_out_effects(&mut self) -> anyhow::Result<()> {
         for effect in self.replicator.effects() {
             match effect {
-                Effect::Disk(id, op) => self
+                ReplicatorCoreEffect::Disk(id, op) => self
                     .replicator
-                    .handle(Event::Disk(id, self.replicator_disk.execute(&op))),
-                Effect::Compress(work) => self.replicator.handle(Event::Compressed(work.run())),
-                Effect::Search(search) => self.replicator.handle(Event::Searched(search.by_range())),
-                Effect::Snapshot(stream, snapshot) => self.say_snapshot(stream, snapshot),
-                Effect::WakeIn(_) => self.replicator.handle(Event::Wake),
-                Effect::Position(stream, position) => self.say(stream, FromReplicator::Position(position)),
-                Effect::Progress(stream, progress) => self.say(stream, FromReplicator::Progress(progress)),
-                Effect::Quarantine { fork, .. } => return self.quarantine(fork),
-                Effect::Close(_, refusal) => bail!("the replicator refuses its node: {refusal}"),
-                Effect::Fatal(why) => bail!("the replicator stops: {why}"),
+                    .handle(ReplicatorCoreEvent::Disk(id, self.replicator_disk.execute(&op))),
+                ReplicatorCoreEffect::Compress(work) => self
+                    .replicator
+                    .handle(ReplicatorCoreEvent::Compressed(work.run())),
+                ReplicatorCoreEffect::Search(search) => self
+                    .replicator
+                    .handle(ReplicatorCoreEvent::Searched(search.by_range())),
+                ReplicatorCoreEffect::Snapshot(stream, snapshot) => self.say_snapshot(stream, snapshot),
+                ReplicatorCoreEffect::WakeIn(_) => self.replicator.handle(ReplicatorCoreEvent::Wake),
+                ReplicatorCoreEffect::Position(stream, position) => {
+                    self.say(stream, FromReplicator::Position(position))
+                }
+                ReplicatorCoreEffect::Progress(stream, progress) => {
+                    self.say(stream, FromReplicator::Progress(progress))
+                }
+                ReplicatorCoreEffect::Quarantine { fork, .. } => return self.quarantine(fork),
+                ReplicatorCoreEffect::Close(_, refusal) => {
+                    bail!("the replicator refuses its node: {refusal}")
+                }
+                ReplicatorCoreEffect::Fatal(why) => bail!("the replicator stops: {why}"),
                 _ => {}
             }
         }
@@ -302,7 +317,7 @@ impl Pair {
     }
 
     /// Only an erasure waits for a snapshot, and its executor has no state.
-    fn say_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: Snapshot) {
+    fn say_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: OutgoingExecutorSnapshot) {
         if let SnapshotState::Whole(data) = snapshot.state {
             let description = StateSnapshot {
                 position: snapshot.position,
@@ -344,7 +359,8 @@ impl Pair {
             self.replicator_disk = after_power_failure(&self.replicator_disk, &mut self.random);
             keep(&mut self.replicator_disk)?;
         }
-        self.replicator = Replicator::open(self.config.clone(), &mut self.replicator_disk, &mut self.random)?;
+        self.replicator =
+            ReplicatorCore::open(self.config.clone(), &mut self.replicator_disk, &mut self.random)?;
         self.connect();
         Ok(())
     }

@@ -11,7 +11,10 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorPosition, ToReplicator,
 };
-use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, ReplicatorStreamId};
+use raftlog_replicator::core::{
+    FetchId, NodeStreamRejection, ReadIndexId, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorNotice,
+    ReplicatorStreamId,
+};
 use raftlog_storage::{Op, OpId};
 use rand::RngExt;
 
@@ -42,10 +45,10 @@ impl Cluster {
             Happening::TakenBack => self.execution_taken_back(number),
             Happening::AttendToParked(turn) => self.attend_to_parked(number, turn),
             Happening::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
-            Happening::Compress(work) => replicator.handle(Event::Compressed(work.run())),
-            Happening::Search(search) => replicator.handle(Event::Searched(search.by_range())),
-            Happening::Wake => replicator.handle(Event::Wake),
-            Happening::Read(id) => replicator.handle(Event::ReadIndex { id: ReadIndexId(id) }),
+            Happening::Compress(work) => replicator.handle(ReplicatorCoreEvent::Compressed(work.run())),
+            Happening::Search(search) => replicator.handle(ReplicatorCoreEvent::Searched(search.by_range())),
+            Happening::Wake => replicator.handle(ReplicatorCoreEvent::Wake),
+            Happening::Read(id) => replicator.handle(ReplicatorCoreEvent::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
         }
         self.settle(number);
@@ -60,7 +63,7 @@ impl Cluster {
         match pod.replicator_disk.complete(now, &mut self.random) {
             Completion::Done(id, result) => {
                 if let Some(replicator) = &mut pod.replicator {
-                    replicator.handle(Event::Disk(id, result));
+                    replicator.handle(ReplicatorCoreEvent::Disk(id, result));
                 }
             }
             Completion::Later(at) => {
@@ -79,7 +82,7 @@ impl Cluster {
         let (Some(stream), Some(replicator)) = (pod.stream.id, &mut pod.replicator) else {
             return;
         };
-        if !replicator.takes_feed() && !pod.stream.to_replicator.is_empty() {
+        if !replicator.accepts_feed() && !pod.stream.to_replicator.is_empty() {
             let target = Target::Replicator(number, Some(pod.replicator_life));
             self.agenda.add(again, target, Happening::Said);
             return self.count(Seen::FeedHeldBack);
@@ -108,7 +111,7 @@ impl Cluster {
             self.judge(verdict);
         }
         if let Some(replicator) = &mut self.pod(number).replicator {
-            replicator.handle(Event::Received {
+            replicator.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: said,
             });
@@ -118,12 +121,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn carry_out_of_replicator(&mut self, number: NodeNumber, effect: Effect) {
+    pub(super) fn carry_out_of_replicator(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
-            Effect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
-            Effect::Compress(work) => self.finish_soon(number, Happening::Compress(work)),
-            Effect::Search(search) => self.search_soon(number, search),
-            Effect::Position(stream, position) => {
+            ReplicatorCoreEffect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
+            ReplicatorCoreEffect::Compress(work) => self.finish_soon(number, Happening::Compress(work)),
+            ReplicatorCoreEffect::Search(search) => self.search_soon(number, search),
+            ReplicatorCoreEffect::Position(stream, position) => {
                 let pod = &self.pods[&number];
                 let feature_level = position.feature_level.min(pod.replicator_level);
                 if let Some(member) = pod.member {
@@ -136,7 +139,7 @@ impl Cluster {
                 self.say_to_node(number, stream, FromReplicator::Position(position));
                 self.say_executor_status(number);
             }
-            Effect::Progress(stream, progress) => {
+            ReplicatorCoreEffect::Progress(stream, progress) => {
                 if self.options.execute_on_leader {
                     let seen = SeenProgress {
                         executed: progress.executed_index,
@@ -152,49 +155,59 @@ impl Cluster {
                 self.judge_parked(number);
                 self.say_to_node(number, stream, FromReplicator::Progress(progress));
             }
-            Effect::Outputs(stream, outputs) => {
+            ReplicatorCoreEffect::Outputs(stream, outputs) => {
                 self.say_to_node(number, stream, FromReplicator::Outputs(outputs));
             }
-            Effect::AskReadIndex(stream, id) => {
+            ReplicatorCoreEffect::RequestReadIndex(stream, id) => {
                 self.say_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
             }
-            Effect::Executor(Order::Execute(run)) => self.execute(number, run),
-            Effect::Executor(Order::Revoke) => self.take_execution_back(number),
-            Effect::Query {
+            ReplicatorCoreEffect::Executor(Order::Execute(run)) => self.execute(number, run),
+            ReplicatorCoreEffect::Executor(Order::Revoke) => self.take_execution_back(number),
+            ReplicatorCoreEffect::Query {
                 stream, id, executed, ..
             } => self.answer_query(number, stream, id, executed),
-            Effect::WakeIn(span) => {
+            ReplicatorCoreEffect::WakeIn(span) => {
                 let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
                 self.agenda.add(self.now + span, target, Happening::Wake);
             }
-            Effect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
-            Effect::Fetched { id, result, commit } => {
+            ReplicatorCoreEffect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
+            ReplicatorCoreEffect::Fetched { id, result, commit } => {
                 self.fetched(number, id, result.unwrap_or_default(), commit);
             }
-            Effect::Close(stream, Refusal::NeedsState(_) | Refusal::NotRestored { .. }) => {
+            ReplicatorCoreEffect::Close(
+                stream,
+                NodeStreamRejection::NeedsState(_) | NodeStreamRejection::NotRestored { .. },
+            ) => {
                 if self.pods[&number].stream.id == Some(stream) {
                     self.close_stream(number);
                 }
             }
-            Effect::Close(_, refusal) if !matches!(refusal, Refusal::Replaced { .. }) => {
+            ReplicatorCoreEffect::Close(_, refusal)
+                if !matches!(refusal, NodeStreamRejection::Replaced { .. }) =>
+            {
                 let what = format!("replicator {number} refuses its node: {refusal}");
                 self.judge(violation("node and replicator belong together", what));
             }
-            Effect::Notice(Notice::Execution(ExecutionNotice::ParkedMissing { last, .. })) => {
+            ReplicatorCoreEffect::Notice(ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing {
+                last,
+                ..
+            })) => {
                 self.copies_missing(number, last);
             }
-            Effect::Notice(Notice::Log(LogNotice::Damaged { damaged, .. })) => {
+            ReplicatorCoreEffect::Notice(ReplicatorNotice::Log(LogNotice::Damaged { damaged, .. })) => {
                 self.chunk_damaged(number, &damaged);
             }
-            Effect::Notice(notice) => {
-                if let Notice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
+            ReplicatorCoreEffect::Notice(notice) => {
+                if let ReplicatorNotice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
                     self.count(Seen::ExecutesForAll);
                 }
                 self.tell(|| notice.to_string());
             }
             // Only copies of disks are recovered, so nothing is quarantined here.
-            Effect::Fatal(why) | Effect::Quarantine { why, .. } => self.replicator_stops(number, &why),
-            Effect::Snapshot(stream, snapshot) => {
+            ReplicatorCoreEffect::Fatal(why) | ReplicatorCoreEffect::Quarantine { why, .. } => {
+                self.replicator_stops(number, &why)
+            }
+            ReplicatorCoreEffect::Snapshot(stream, snapshot) => {
                 self.judge_snapshot(snapshot.position);
                 self.show_snapshot_to_consumers(number, snapshot.position.index);
                 if self.options.state_machine {
@@ -203,9 +216,11 @@ impl Cluster {
                     self.say_snapshot(number, stream, snapshot);
                 }
             }
-            Effect::Close(..) | Effect::Story(_) | Effect::Stopped => {}
-            Effect::Parking(..)
-            | Effect::Executor(
+            ReplicatorCoreEffect::Close(..)
+            | ReplicatorCoreEffect::Trace(_)
+            | ReplicatorCoreEffect::Stopped => {}
+            ReplicatorCoreEffect::Parking(..)
+            | ReplicatorCoreEffect::Executor(
                 Order::TakeOver { .. }
                 | Order::MayPark(_)
                 | Order::Decided(_)
@@ -213,7 +228,7 @@ impl Cluster {
                 | Order::Command { .. }
                 | Order::Answer(..),
             ) => self.carry_out_parking(number, effect),
-            Effect::Executor(
+            ReplicatorCoreEffect::Executor(
                 Order::Reattach
                 | Order::RefuseExecutor(_)
                 | Order::CopyState
@@ -336,7 +351,7 @@ impl Cluster {
         changes.extend(self.park_ahead(number));
         self.report_changes(number, changes);
         if let Some(replicator) = &mut self.pod(number).replicator {
-            replicator.handle(Event::Executor(ExecutorEvent::Executed { through }));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Executed { through }));
         }
     }
 
@@ -353,7 +368,7 @@ impl Cluster {
     fn execution_taken_back(&mut self, number: NodeNumber) {
         self.execution_breaks_off(number);
         if let Some(replicator) = &mut self.pod(number).replicator {
-            replicator.handle(Event::Executor(ExecutorEvent::Released));
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Released));
         }
     }
 
@@ -430,7 +445,7 @@ impl Cluster {
         if let (Some(index @ OperationIndex(1..)), Some(replicator)) =
             (index, &mut self.pod(number).replicator)
         {
-            let fetch = Event::Fetch {
+            let fetch = ReplicatorCoreEvent::Fetch {
                 id: FetchId(index.0),
                 from: index,
                 to: index,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_application::entry::Payload;
 use raftlog_executors::ExecutorEvent;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
-use raftlog_replicator::core::Event;
+use raftlog_replicator::core::ReplicatorCoreEvent;
 use raftlog_time::UnixMicros;
 
 use super::Cluster;
@@ -22,7 +22,7 @@ impl Cluster {
         let has_timers = self.options.timers;
         let pod = self.pod(number);
         if let Some(replicator) = &mut pod.replicator {
-            replicator.handle(Event::Executor(ExecutorEvent::Deadline {
+            replicator.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Deadline {
                 after: pod.machine.state.applied,
                 wake_at: pod.machine.state.wake_at().filter(|_| has_timers),
             }));

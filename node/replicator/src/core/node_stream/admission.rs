@@ -6,11 +6,11 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
 use raftlog_replicate_log::{NodeHandshake, OperationPosition};
 
-use crate::core::config::Config;
-use crate::core::effect::{Effect, Refusal};
+use crate::core::config::ReplicatorCoreConfig;
+use crate::core::effect::{NodeStreamRejection, ReplicatorCoreEffect};
 
 /// The facts that a node's first message is checked against.
-pub(in crate::core) struct Admission {
+pub(in crate::core) struct NodeAdmissionCheck {
     pub(in crate::core) node: NodeNumber,
     /// The cluster of the data directory.
     pub(in crate::core) cluster: Option<ClusterId>,
@@ -21,33 +21,33 @@ pub(in crate::core) struct Admission {
     pub(in crate::core) seals_history: bool,
 }
 
-impl Admission {
+impl NodeAdmissionCheck {
     /// Returns `None` if the node is admitted. A node of another cluster is admitted only if that cluster was recovered from this
     /// replicator's cluster, at or after the commit index here.
-    pub(in crate::core) fn refusal(&self, hello: &NodeHandshake) -> Option<Refusal> {
+    pub(in crate::core) fn rejection(&self, hello: &NodeHandshake) -> Option<NodeStreamRejection> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;
         if node != self.node {
-            return Some(Refusal::WrongNode {
+            return Some(NodeStreamRejection::WrongNode {
                 node,
                 ours: self.node,
             });
         }
         let ours = self.cluster.filter(|ours| *ours != theirs)?;
         let Some(parent) = parent.filter(|parent| parent.cluster == ours) else {
-            return Some(Refusal::WrongCluster { node, theirs, ours });
+            return Some(NodeStreamRejection::WrongCluster { node, theirs, ours });
         };
         let OperationPosition {
             index: commit,
             running_hash,
             ..
         } = self.commit;
-        // The operations that are committed here have to be part of the new cluster's past. If they end before the point of recovery, the
-        // hello has no hash to compare them with.
+        // The operations that are committed here have to be part of the new cluster's history. If they end before the point of recovery,
+        // the hello has no hash to compare them with.
         let is_past = commit < parent.operation_index
             || commit == parent.operation_index && running_hash == parent.running_hash;
-        (!is_past).then_some(Refusal::OtherPast {
+        (!is_past).then_some(NodeStreamRejection::DivergedHistory {
             node,
             theirs,
             ours,
@@ -57,8 +57,12 @@ impl Admission {
 
     /// The data directory is quarantined if the replicator's own node now belongs to a cluster that was recovered from this cluster with
     /// fewer operations than are committed here. The replicator then starts empty, or with the shared part of a sealed history. While a
-    /// node of the old cluster is connected, that cluster still exists, and the other node is refused.
-    pub(in crate::core) fn quarantine(&self, hello: &NodeHandshake, config: &Config) -> Option<Effect> {
+    /// node of the old cluster is connected, that cluster still exists, and the other node is rejected.
+    pub(in crate::core) fn quarantine(
+        &self,
+        hello: &NodeHandshake,
+        config: &ReplicatorCoreConfig,
+    ) -> Option<ReplicatorCoreEffect> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;
@@ -68,13 +72,13 @@ impl Admission {
         }
         let commit = self.commit.index;
         let parent = parent.filter(|parent| parent.cluster == ours)?;
-        // A stub has the hashes of its operation, so no comparison would show that the restore has other stubs.
+        // A tombstone has the hashes of its operation, so no comparison would show that the restore has other tombstones.
         if self.seals_history && is_after_erasure(theirs, ours) {
             let why = format!(
                 "node {node} now belongs to cluster {theirs}, which was restored from cluster {ours} with other erasures: start this \
                  replicator again, and it moves its data into removed-{ours}, and receives the operations of the cluster"
             );
-            return Some(Effect::Quarantine {
+            return Some(ReplicatorCoreEffect::Quarantine {
                 cluster: ours,
                 why,
                 fork: None,
@@ -101,7 +105,7 @@ impl Admission {
              moves its data into removed-{ours}, and {then}",
             parent.operation_index
         );
-        Some(Effect::Quarantine {
+        Some(ReplicatorCoreEffect::Quarantine {
             cluster: ours,
             why,
             fork,

@@ -10,14 +10,14 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{LogOperation, ReplicatorStartAction, StateSnapshot};
 
 use super::incoming::{IncomingSnapshot, check_position};
-use crate::core::config::Config;
-use crate::core::effect::Effect;
+use crate::core::config::ReplicatorCoreConfig;
+use crate::core::effect::ReplicatorCoreEffect;
 
-/// Follows all advice to start with an empty directory.
-const KEEP: &str = "keep the old directory, which may be the only copy of the history";
+/// Appended to every message that advises starting with an empty directory.
+const KEEP_DIRECTORY_ADVICE: &str = "keep the old directory, which may be the only copy of the history";
 
 /// Why a message was rejected.
-pub(in crate::core) enum Rejected {
+pub(in crate::core) enum FeedRejection {
     /// The node violated the protocol. Only the stream has to end.
     Protocol(anyhow::Error),
     /// The logs of node and replicator contradict each other. The process has to end.
@@ -25,9 +25,9 @@ pub(in crate::core) enum Rejected {
 }
 
 /// The state in which the node's start message leaves the stream.
-pub(super) enum Agreement {
+pub(super) enum FeedStartOutcome {
     /// Both logs agree up to this index, and operations follow.
-    Through(OperationIndex),
+    AgreedThrough(OperationIndex),
     /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
     Snapshot(IncomingSnapshot),
     /// The empty log is to begin later. Operations follow once that is on disk.
@@ -35,13 +35,13 @@ pub(super) enum Agreement {
 }
 
 /// Checks the node's start message, and truncates the log if the node requires that.
-pub(super) fn agree(
+pub(super) fn reconcile(
     log: &mut Log,
-    config: &Config,
+    config: &ReplicatorCoreConfig,
     action: ReplicatorStartAction,
     needs_state: bool,
-    effects: &mut Vec<Effect>,
-) -> Result<Agreement, Rejected> {
+    effects: &mut Vec<ReplicatorCoreEffect>,
+) -> Result<FeedStartOutcome, FeedRejection> {
     let node = config.log.node;
     let last = log.last().index;
     let commit = log.commit().index;
@@ -51,11 +51,11 @@ pub(super) fn agree(
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
-        ReplicatorStartAction::WaitUntil(_) => Ok(Agreement::Through(commit)),
+        ReplicatorStartAction::WaitUntil(_) => Ok(FeedStartOutcome::AgreedThrough(commit)),
         ReplicatorStartAction::Restore(StateSnapshot { position, .. })
             if log.retains_all() && position.index > commit && commit > log.base().index =>
         {
-            Err(Rejected::Protocol(anyhow!(
+            Err(FeedRejection::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
                  (--retain-all): if you can lose its history, which may be the only copy, replace this member, or start the replicator \
                  with an empty data directory, and keep the old one",
@@ -66,58 +66,58 @@ pub(super) fn agree(
             let snapshot_index_min = needs_state.then_some(log.base().index);
             check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
-                .map(Agreement::Snapshot)
-                .map_err(Rejected::Protocol)
+                .map(FeedStartOutcome::Snapshot)
+                .map_err(FeedRejection::Protocol)
         }
         ReplicatorStartAction::BeginAfter(position)
             if position.index > commit && commit == log.base().index =>
         {
-            Ok(Agreement::LaterBeginning)
+            Ok(FeedStartOutcome::LaterBeginning)
         }
-        ReplicatorStartAction::BeginAfter(position) => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::BeginAfter(position) => Err(FeedRejection::Protocol(anyhow!(
             "it begins the history after index {}, but this replicator has committed {commit}",
             position.index
         ))),
         ReplicatorStartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
-            Ok(Agreement::Through(from - 1))
+            Ok(FeedStartOutcome::AgreedThrough(from - 1))
         }
-        ReplicatorStartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::ResumeFrom(from) => Err(FeedRejection::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
         ))),
-        ReplicatorStartAction::TruncateTo(to) if to < cut_min => Err(Rejected::Fatal(format!(
+        ReplicatorStartAction::TruncateTo(to) if to < cut_min => Err(FeedRejection::Fatal(format!(
             "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
              the node or of the replicator has the log of another cluster, or a different history; nothing was \
              dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
-             process that has the wrong data with an empty data directory; {KEEP}",
+             process that has the wrong data with an empty data directory; {KEEP_DIRECTORY_ADVICE}",
             to + 1
         ))),
-        ReplicatorStartAction::TruncateTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
+        ReplicatorStartAction::TruncateTo(to) if to > last => Err(FeedRejection::Protocol(anyhow!(
             "it truncates the log to index {to}, but this replicator's log ends at {last}"
         ))),
         ReplicatorStartAction::TruncateTo(to) => {
             log.truncate(to + 1, effects);
-            Ok(Agreement::Through(to))
+            Ok(FeedStartOutcome::AgreedThrough(to))
         }
     }
 }
 
 /// Takes consecutive operations. Returns the last index up to which both logs agree.
-pub(super) fn take_all(
+pub(super) fn append_all(
     log: &mut Log,
     node: NodeNumber,
     mut agreed: OperationIndex,
     operations: Vec<LogOperation>,
-    effects: &mut Vec<Effect>,
-) -> Result<OperationIndex, Rejected> {
+    effects: &mut Vec<ReplicatorCoreEffect>,
+) -> Result<OperationIndex, FeedRejection> {
     let mut next = None;
     for operation in operations {
         let index = operation.index;
         if let Some(next) = next.filter(|next| *next != index) {
-            return Err(Rejected::Protocol(anyhow!(
+            return Err(FeedRejection::Protocol(anyhow!(
                 "it sent index {index} where {next} comes next"
             )));
         }
-        take(log, node, agreed, operation, effects)?;
+        append_one(log, node, agreed, operation, effects)?;
         agreed = index;
         next = index.checked_add(1);
     }
@@ -125,29 +125,31 @@ pub(super) fn take_all(
 }
 
 /// Takes one operation whose index is above the commit index and at most `agreed + 1`. It may replace uncommitted operations.
-fn take(
+fn append_one(
     log: &mut Log,
     node: NodeNumber,
     agreed: OperationIndex,
     operation: LogOperation,
-    effects: &mut Vec<Effect>,
-) -> Result<(), Rejected> {
+    effects: &mut Vec<ReplicatorCoreEffect>,
+) -> Result<(), FeedRejection> {
     let index = operation.index;
     let last = log.last().index;
     if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
         let bytes = operation.data.len();
-        return Err(Rejected::Protocol(anyhow!("operation {index} has {bytes} bytes")));
+        return Err(FeedRejection::Protocol(anyhow!(
+            "operation {index} has {bytes} bytes"
+        )));
     }
     if index <= log.commit().index {
-        return Err(Rejected::Fatal(format!(
+        return Err(FeedRejection::Fatal(format!(
             "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
              operation is never replaced; find out whether the node or the replicator has the wrong data; if you can lose the operations \
-             that only it has, restart that process with an empty data directory; {KEEP}",
+             that only it has, restart that process with an empty data directory; {KEEP_DIRECTORY_ADVICE}",
             log.commit().index
         )));
     }
     if index > agreed + 1 {
-        return Err(Rejected::Protocol(anyhow!(
+        return Err(FeedRejection::Protocol(anyhow!(
             "it sent index {index} where {} comes next",
             agreed + 1
         )));
@@ -155,22 +157,22 @@ fn take(
     let previous = log
         .timed_position(index - 1)
         .expect("positions are known from the commit index on");
-    // The stub of an erased operation lacks the original data, so its running hash is accepted as it is.
+    // The tombstone of an erased operation lacks the original data, so its running hash is accepted as it is.
     let expected = operation.expected_hash(previous.position);
     if operation.running_hash != expected {
-        return Err(Rejected::Fatal(format!(
+        return Err(FeedRejection::Fatal(format!(
             "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
              the logs of node and replicator differ at or before index {index}; if the node's log is correct, and if you can lose the \
              history and parked operations that only this replicator has, and repeat its executions, start this replicator with an empty \
-             data directory; {KEEP}",
+             data directory; {KEEP_DIRECTORY_ADVICE}",
             operation.running_hash
         )));
     }
     if let Err(problem) = previous.check_attributes_hash_and_time(&operation) {
-        return Err(Rejected::Fatal(format!(
+        return Err(FeedRejection::Fatal(format!(
             "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, and if \
              you can lose the history and parked operations that only this replicator has, and repeat its executions, start this \
-             replicator with an empty data directory; {KEEP}"
+             replicator with an empty data directory; {KEEP_DIRECTORY_ADVICE}"
         )));
     }
     if log.position(index) == Some(operation.position()) {

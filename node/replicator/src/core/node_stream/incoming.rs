@@ -17,10 +17,10 @@ use raftlog_executors::{ExecutorKind, Order, Restore, STATE_HEADER_BYTES};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
-use crate::core::effect::Effect;
+use crate::core::effect::ReplicatorCoreEffect;
 
 /// Maximum size of chunks that the executor has not confirmed, in bytes.
-const UNTAKEN_BYTES_MAX: usize = 2 << 20;
+const UNCONFIRMED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(in crate::core) struct IncomingSnapshot {
@@ -30,27 +30,27 @@ pub(in crate::core) struct IncomingSnapshot {
     size: u64,
     /// At most `size`.
     received: u64,
-    target: Target,
+    target: IncomingSnapshotTarget,
     /// The whole state has arrived and is accepted.
     complete: bool,
 }
 
 /// The destination of the state.
 #[derive(Debug, PartialEq, Eq)]
-enum Target {
+enum IncomingSnapshotTarget {
     /// An executor with its own state may get it. That depends on the header, and on the executor's progress.
     Undecided,
     /// The executor has no state of its own: only the header is checked here.
     Header(Vec<u8>),
     /// The executor gets it, and has not confirmed this many bytes.
-    Executor { restore: u64, untaken: usize },
+    Executor { restore: u64, unconfirmed: usize },
     /// The executor already has all operations in the snapshot, or gets them from the log.
     Skipped,
 }
 
 /// The executor that may get the state.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Recipient {
+pub(super) struct SnapshotRecipient {
     /// The ID that its restore would have.
     pub(super) restore: u64,
     /// The last operation in its state, if execution can continue after it.
@@ -79,9 +79,9 @@ impl IncomingSnapshot {
             size,
             received: 0,
             target: if executor.has_state() {
-                Target::Undecided
+                IncomingSnapshotTarget::Undecided
             } else {
-                Target::Header(Vec::new())
+                IncomingSnapshotTarget::Header(Vec::new())
             },
             complete: false,
         })
@@ -103,7 +103,7 @@ impl IncomingSnapshot {
     /// The ID of the restore, if the executor gets the state.
     pub(in crate::core) fn restore(&self) -> Option<u64> {
         match self.target {
-            Target::Executor { restore, .. } => Some(restore),
+            IncomingSnapshotTarget::Executor { restore, .. } => Some(restore),
             _ => None,
         }
     }
@@ -112,9 +112,9 @@ impl IncomingSnapshot {
     pub(in crate::core) fn takes_chunk(&self, is_executor_checked: bool) -> bool {
         match self.target {
             _ if self.complete => false,
-            Target::Undecided => is_executor_checked,
-            Target::Executor { untaken, .. } => untaken < UNTAKEN_BYTES_MAX,
-            Target::Header(_) | Target::Skipped => true,
+            IncomingSnapshotTarget::Undecided => is_executor_checked,
+            IncomingSnapshotTarget::Executor { unconfirmed, .. } => unconfirmed < UNCONFIRMED_BYTES_MAX,
+            IncomingSnapshotTarget::Header(_) | IncomingSnapshotTarget::Skipped => true,
         }
     }
 
@@ -123,15 +123,15 @@ impl IncomingSnapshot {
         &mut self,
         offset: u64,
         mut data: Bytes,
-        recipient: Recipient,
-        effects: &mut Vec<Effect>,
+        recipient: SnapshotRecipient,
+        effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> anyhow::Result<bool> {
         self.count(offset, data.len())?;
-        let is_first = self.target == Target::Undecided;
+        let is_first = self.target == IncomingSnapshotTarget::Undecided;
         let can_replay = recipient.applied.is_some() && self.position.index <= recipient.commit;
         if is_first && can_replay && ExecutorKind::is_stateless(&data) {
             // The state machine was added after this snapshot, so those of the other members have applied every operation too.
-            self.target = Target::Skipped;
+            self.target = IncomingSnapshotTarget::Skipped;
         } else if is_first {
             self.executor
                 .check_header(&data)
@@ -139,9 +139,9 @@ impl IncomingSnapshot {
             data.advance(STATE_HEADER_BYTES);
             self.decide_target(recipient, effects);
         }
-        let is_whole = self.is_whole();
+        let is_whole = self.is_fully_received();
         match &mut self.target {
-            Target::Header(header) => {
+            IncomingSnapshotTarget::Header(header) => {
                 header.extend(data.iter().take(STATE_HEADER_BYTES - header.len()));
                 if header.len() == STATE_HEADER_BYTES {
                     self.executor
@@ -150,31 +150,34 @@ impl IncomingSnapshot {
                 }
                 self.complete = is_whole;
             }
-            Target::Executor { untaken, .. } => {
-                *untaken += data.len();
+            IncomingSnapshotTarget::Executor { unconfirmed, .. } => {
+                *unconfirmed += data.len();
                 if !data.is_empty() {
-                    effects.push(Effect::Executor(Order::RestoreChunk(data)));
+                    effects.push(ReplicatorCoreEffect::Executor(Order::RestoreChunk(data)));
                 }
             }
-            Target::Undecided | Target::Skipped => self.complete = is_whole,
+            IncomingSnapshotTarget::Undecided | IncomingSnapshotTarget::Skipped => self.complete = is_whole,
         }
         Ok(is_first && self.restore().is_some())
     }
 
     /// An executor that already has all operations in the snapshot keeps its state.
-    fn decide_target(&mut self, recipient: Recipient, effects: &mut Vec<Effect>) {
-        let Recipient {
+    fn decide_target(&mut self, recipient: SnapshotRecipient, effects: &mut Vec<ReplicatorCoreEffect>) {
+        let SnapshotRecipient {
             restore,
             applied,
             cluster,
             ..
         } = recipient;
         if applied.is_some_and(|applied| applied >= self.position.index) {
-            self.target = Target::Skipped;
+            self.target = IncomingSnapshotTarget::Skipped;
             return;
         }
-        self.target = Target::Executor { restore, untaken: 0 };
-        effects.push(Effect::Executor(Order::RestoreBegin(Restore {
+        self.target = IncomingSnapshotTarget::Executor {
+            restore,
+            unconfirmed: 0,
+        };
+        effects.push(ReplicatorCoreEffect::Executor(Order::RestoreBegin(Restore {
             id: restore,
             position: self.position,
             cluster,
@@ -183,22 +186,22 @@ impl IncomingSnapshot {
     }
 
     /// The executor has confirmed a part of the state.
-    pub(super) fn taken(&mut self, bytes: usize) {
-        if let Target::Executor { untaken, .. } = &mut self.target {
-            *untaken = untaken.saturating_sub(bytes);
+    pub(super) fn confirmed(&mut self, bytes: usize) {
+        if let IncomingSnapshotTarget::Executor { unconfirmed, .. } = &mut self.target {
+            *unconfirmed = unconfirmed.saturating_sub(bytes);
         }
     }
 
     /// The executor reports that it has stored the whole state. The error is a phrase.
     pub(super) fn stored(&mut self) -> anyhow::Result<()> {
-        if !self.is_whole() {
+        if !self.is_fully_received() {
             bail!("it reported success before it had received the whole snapshot");
         }
         self.complete = true;
         Ok(())
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_fully_received(&self) -> bool {
         self.received == self.size
     }
 
@@ -300,7 +303,7 @@ mod tests {
                 "{offset} {bytes}"
             );
         }
-        assert!(incoming.is_whole());
+        assert!(incoming.is_fully_received());
         assert_eq!(incoming.state_bytes(), 8);
     }
 

@@ -15,10 +15,12 @@ use raftlog_replicate_log::{
     ReplicatorStartAction, ReplicatorStreamId,
 };
 
-use super::config::Config;
-use super::effect::{Effect, Refusal, Snapshot, Story};
-use feed::{Agreement, Rejected};
-use incoming::{IncomingSnapshot, Recipient};
+use super::config::ReplicatorCoreConfig;
+use super::effect::{
+    NodeStreamRejection, OutgoingExecutorSnapshot, ReplicatorCoreEffect, ReplicatorTraceLine,
+};
+use feed::{FeedRejection, FeedStartOutcome};
+use incoming::{IncomingSnapshot, SnapshotRecipient};
 
 /// The node's open stream, if any, and the facts that outlast a stream.
 #[derive(Debug, Default)]
@@ -26,8 +28,8 @@ pub(super) struct NodeLink {
     stream: Option<NodeStream>,
     /// The cluster that the last node's cluster was recovered from, if any.
     parent: Option<Parent>,
-    /// Why the last node was refused; absent while a stream is open.
-    refused: Option<Refusal>,
+    /// Why the last node was rejected; absent while a stream is open.
+    rejected: Option<NodeStreamRejection>,
     /// The commit index of the node when this process first met it, which makes the replicator ready. It never
     /// rises.
     ready_at: Option<OperationIndex>,
@@ -47,7 +49,7 @@ struct NodeStream {
     incoming: Option<IncomingSnapshot>,
     /// The snapshot that is being written to disk came on this stream.
     installing: bool,
-    /// The ID of the node's unanswered request for a snapshot.
+    /// The ID of the node's pending request for a snapshot.
     snapshot_request: Option<u64>,
     /// The last progress that was sent to the node.
     reported: Option<ReplicatorProgress>,
@@ -93,8 +95,8 @@ impl NodeLink {
         self.parent
     }
 
-    pub(super) fn refusal(&self) -> Option<&Refusal> {
-        self.refused.as_ref()
+    pub(super) fn rejection(&self) -> Option<&NodeStreamRejection> {
+        self.rejected.as_ref()
     }
 
     pub(super) fn ready_at(&self) -> Option<OperationIndex> {
@@ -110,7 +112,7 @@ impl NodeLink {
     }
 
     pub(super) fn open(&mut self, id: ReplicatorStreamId, hello: &NodeHandshake) {
-        self.refused = None;
+        self.rejected = None;
         self.parent = hello.parent;
         self.stream = Some(NodeStream {
             id,
@@ -125,17 +127,21 @@ impl NodeLink {
     }
 
     /// Drops the stream, and aborts a restore that depends on it.
-    pub(super) fn close(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn close(&mut self, effects: &mut Vec<ReplicatorCoreEffect>) {
         let incoming = self.stream.take().and_then(|stream| stream.incoming);
         let unfinished = incoming.filter(|incoming| !incoming.is_complete());
         let restore = unfinished.and_then(|incoming| incoming.restore());
-        effects.extend(restore.map(Order::RestoreAbort).map(Effect::Executor));
+        effects.extend(
+            restore
+                .map(Order::RestoreAbort)
+                .map(ReplicatorCoreEffect::Executor),
+        );
     }
 
     /// Keeps the reason for the readiness probe, unless another node is connected.
-    pub(super) fn refused(&mut self, refusal: Refusal) {
+    pub(super) fn refused(&mut self, rejection: NodeStreamRejection) {
         if self.stream.is_none() {
-            self.refused = Some(refusal);
+            self.rejected = Some(rejection);
         }
     }
 
@@ -145,22 +151,22 @@ impl NodeLink {
         action: ReplicatorStartAction,
         commit: OperationIndex,
         needs_state: bool,
-        config: &Config,
+        config: &ReplicatorCoreConfig,
         log: &mut Log,
-        effects: &mut Vec<Effect>,
-    ) -> Result<(), Rejected> {
+        effects: &mut Vec<ReplicatorCoreEffect>,
+    ) -> Result<(), FeedRejection> {
         if let Some(stream) = &mut self.stream {
-            match feed::agree(log, config, action, needs_state, effects)? {
-                Agreement::Through(index) => {
+            match feed::reconcile(log, config, action, needs_state, effects)? {
+                FeedStartOutcome::AgreedThrough(index) => {
                     stream.agreed = Some(index);
                     stream.incoming = None;
                 }
-                Agreement::LaterBeginning => {
+                FeedStartOutcome::LaterBeginning => {
                     stream.agreed = None;
                     stream.incoming = None;
                     stream.installing = true;
                 }
-                Agreement::Snapshot(incoming) => {
+                FeedStartOutcome::Snapshot(incoming) => {
                     stream.agreed = None;
                     stream.incoming = Some(incoming);
                 }
@@ -174,21 +180,21 @@ impl NodeLink {
     pub(super) fn feed(
         &mut self,
         operations: Vec<LogOperation>,
-        config: &Config,
+        config: &ReplicatorCoreConfig,
         log: &mut Log,
-        effects: &mut Vec<Effect>,
-    ) -> Result<OperationIndex, Rejected> {
+        effects: &mut Vec<ReplicatorCoreEffect>,
+    ) -> Result<OperationIndex, FeedRejection> {
         let Some(agreed) = self.stream.as_mut().and_then(|stream| stream.agreed.as_mut()) else {
-            return Err(Rejected::Protocol(anyhow!(
+            return Err(FeedRejection::Protocol(anyhow!(
                 "it sent operations before the start message"
             )));
         };
         if !operations.is_empty() {
-            effects.push(Effect::Story(Story::Replicated {
+            effects.push(ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Replicated {
                 from: config.log.node,
             }));
         }
-        *agreed = feed::take_all(log, config.log.node, *agreed, operations, effects)?;
+        *agreed = feed::append_all(log, config.log.node, *agreed, operations, effects)?;
         Ok(*agreed)
     }
 
@@ -197,12 +203,12 @@ impl NodeLink {
     }
 
     /// Sends the progress, if it has changed.
-    pub(super) fn report(&mut self, progress: ReplicatorProgress, effects: &mut Vec<Effect>) {
+    pub(super) fn report(&mut self, progress: ReplicatorProgress, effects: &mut Vec<ReplicatorCoreEffect>) {
         if let Some(stream) = &mut self.stream
             && stream.agreed.is_some()
             && stream.reported.replace(progress) != Some(progress)
         {
-            effects.push(Effect::Progress(stream.id, progress));
+            effects.push(ReplicatorCoreEffect::Progress(stream.id, progress));
         }
     }
 
@@ -213,11 +219,11 @@ impl NodeLink {
         }
     }
 
-    /// Answers the node's request for a snapshot, if there is one and `take` returns a snapshot.
-    pub(super) fn answer_snapshot_request(
+    /// Responds to the node's request for a snapshot, if there is one and `take` returns a snapshot.
+    pub(super) fn serve_snapshot_request(
         &mut self,
-        effects: &mut Vec<Effect>,
-        take: impl FnOnce(&mut Vec<Effect>) -> Option<(OperationPosition, SnapshotState)>,
+        effects: &mut Vec<ReplicatorCoreEffect>,
+        take: impl FnOnce(&mut Vec<ReplicatorCoreEffect>) -> Option<(OperationPosition, SnapshotState)>,
     ) {
         if let Some(stream) = &mut self.stream
             && stream.agreed.is_some()
@@ -225,7 +231,10 @@ impl NodeLink {
             && let Some((position, state)) = take(effects)
         {
             stream.snapshot_request = None;
-            effects.push(Effect::Snapshot(stream.id, Snapshot { id, position, state }));
+            effects.push(ReplicatorCoreEffect::Snapshot(
+                stream.id,
+                OutgoingExecutorSnapshot { id, position, state },
+            ));
         }
     }
 
@@ -242,9 +251,9 @@ impl NodeLink {
         applied: Option<OperationIndex>,
         commit: OperationIndex,
         cluster: Option<ClusterId>,
-        effects: &mut Vec<Effect>,
-    ) -> Result<bool, Rejected> {
-        let recipient = Recipient {
+        effects: &mut Vec<ReplicatorCoreEffect>,
+    ) -> Result<bool, FeedRejection> {
+        let recipient = SnapshotRecipient {
             restore: self.restores + 1,
             applied,
             commit,
@@ -254,7 +263,7 @@ impl NodeLink {
             Some(incoming) => incoming.take_chunk(offset, data, recipient, effects),
             None => Err(anyhow!("it sent a chunk of a snapshot that it did not announce")),
         };
-        let begins = taken.map_err(Rejected::Protocol)?;
+        let begins = taken.map_err(FeedRejection::Protocol)?;
         if begins {
             self.restores += 1;
         }
@@ -269,18 +278,22 @@ impl NodeLink {
 
     pub(super) fn restore_taken(&mut self, restore: u64, bytes: usize) {
         if let Some(incoming) = self.restoring(restore) {
-            incoming.taken(bytes);
+            incoming.confirmed(bytes);
         }
     }
 
     /// Takes the executor's result of a restore, and ignores that of an aborted one. After an error, the caller has to close the stream.
-    pub(super) fn restored(&mut self, restore: u64, result: anyhow::Result<()>) -> Result<(), Refusal> {
+    pub(super) fn restored(
+        &mut self,
+        restore: u64,
+        result: anyhow::Result<()>,
+    ) -> Result<(), NodeStreamRejection> {
         let Some(incoming) = self.restoring(restore) else {
             return Ok(());
         };
         result
             .and_then(|()| incoming.stored())
-            .map_err(|why| Refusal::NotRestored { why: why.to_string() })
+            .map_err(|why| NodeStreamRejection::NotRestored { why: why.to_string() })
     }
 
     /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeLink::installed`].
@@ -292,13 +305,17 @@ impl NodeLink {
     }
 
     /// A snapshot has replaced the log, and resulted in this position.
-    pub(super) fn installed(&mut self, position: ReplicatorPosition, effects: &mut Vec<Effect>) {
+    pub(super) fn installed(
+        &mut self,
+        position: ReplicatorPosition,
+        effects: &mut Vec<ReplicatorCoreEffect>,
+    ) {
         let Some(stream) = &mut self.stream else { return };
         if std::mem::take(&mut stream.installing) {
             stream.agreed = Some(position.commit.index);
         } else {
             // This stream was opened meanwhile, and has not received a position.
-            effects.push(Effect::Position(stream.id, position));
+            effects.push(ReplicatorCoreEffect::Position(stream.id, position));
         }
     }
 }

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use raftlog_executors::ExecutorKind;
 use raftlog_raft::ids::OperationIndex;
 
-use super::rig::{Rig, fatal, follows, follows_at, log};
+use super::rig::{ReplicatorFixture, fatal, follows, follows_at, log};
 use super::snapshots::fetch;
-use crate::core::{Event, LogOperation, ReplicatorStartAction, StateSnapshot, ToReplicator};
+use crate::core::{LogOperation, ReplicatorCoreEvent, ReplicatorStartAction, StateSnapshot, ToReplicator};
 
 /// Two operations without attributes, and two with the times 10 and 20.
-fn raised() -> Vec<LogOperation> {
+fn log_across_upgrade() -> Vec<LogOperation> {
     let mut ours = log(&[1, 1]);
     for time in [10, 20] {
         ours.push(follows_at(ours.last().unwrap().position(), time, "timed"));
@@ -19,39 +19,39 @@ fn raised() -> Vec<LogOperation> {
 
 #[test]
 fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed() {
-    let ours = raised();
-    let (mut rig, _) = Rig::holding(&ours, 2);
-    assert_eq!(rig.core.status().attributes_from, OperationIndex(0));
-    rig.restart_after_power_failure();
-    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
-    rig.settle();
-    rig.restart_after_power_failure();
-    let status = rig.core.status();
+    let ours = log_across_upgrade();
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
+    assert_eq!(fixture.core.status().attributes_from, OperationIndex(0));
+    fixture.restart_after_power_failure();
+    fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
+    fixture.settle();
+    fixture.restart_after_power_failure();
+    let status = fixture.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
         (OperationIndex(3), ours[3].position())
     );
-    assert_eq!(fetch(&mut rig, 3).unwrap(), ours[2..3]);
-    assert_eq!(rig.core.progress().first_index, OperationIndex(1));
+    assert_eq!(fetch(&mut fixture, 3).unwrap(), ours[2..3]);
+    assert_eq!(fixture.core.progress().first_index, OperationIndex(1));
 }
 
 #[test]
 fn a_truncated_raise_is_forgotten() {
-    let ours = raised();
-    let (mut rig, stream) = Rig::holding(&ours, 2);
+    let ours = log_across_upgrade();
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 2);
     let plain = follows(ours[1].position(), 2, "plain");
     let timed = follows_at(plain.position(), 5, "timed");
-    rig.feed(stream, &[plain, timed], 4);
-    rig.settle();
-    rig.restart_after_power_failure();
-    assert_eq!(rig.core.status().attributes_from, OperationIndex(4));
+    fixture.feed(stream, &[plain, timed], 4);
+    fixture.settle();
+    fixture.restart_after_power_failure();
+    assert_eq!(fixture.core.status().attributes_from, OperationIndex(4));
 }
 
 #[test]
 fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node() {
-    let position = raised()[3].position();
-    let mut rig = Rig::new();
-    let stream = rig.opened();
+    let position = log_across_upgrade()[3].position();
+    let mut fixture = ReplicatorFixture::new();
+    let stream = fixture.opened();
     let start = ToReplicator::Start {
         action: ReplicatorStartAction::Restore(StateSnapshot { position, size: 2 }),
         commit: position.index,
@@ -60,21 +60,21 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
     };
     let data = Bytes::copy_from_slice(&ExecutorKind::Log.header());
     for message in [start, ToReplicator::Restore { offset: 0, data }] {
-        rig.handle(Event::Received { stream, message });
+        fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     }
-    rig.settle();
-    rig.restart_after_power_failure();
-    let status = rig.core.status();
+    fixture.settle();
+    fixture.restart_after_power_failure();
+    let status = fixture.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
         (OperationIndex(3), position)
     );
-    assert_eq!(rig.core.progress().first_index, OperationIndex(5));
+    assert_eq!(fixture.core.progress().first_index, OperationIndex(5));
 }
 
 #[test]
 fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restart() {
-    let ours = raised();
+    let ours = log_across_upgrade();
     let last = ours[3].position();
     let mut altered = follows_at(last, 20, "next");
     altered.attributes.as_mut().unwrap().continues = true;
@@ -85,13 +85,13 @@ fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restar
         (altered, Some("the attributes hash of operation 5")),
     ] {
         for (commit, restarts) in [(4, false), (4, true), (3, true)] {
-            let (mut rig, _) = Rig::holding(&ours, commit);
+            let (mut fixture, _) = ReplicatorFixture::holding(&ours, commit);
             if restarts {
-                rig.restart_after_power_failure();
+                fixture.restart_after_power_failure();
             }
-            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), commit);
-            rig.feed(stream, std::slice::from_ref(&next), 5);
-            match (fatal(&rig.others), problem) {
+            let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), commit);
+            fixture.feed(stream, std::slice::from_ref(&next), 5);
+            match (fatal(&fixture.other_effects), problem) {
                 (Some(why), Some(problem)) => assert!(why.contains(problem), "{why}"),
                 (why, problem) => assert_eq!(why, problem),
             }

@@ -11,10 +11,10 @@ use raftlog_history::{FetchError, LogConfig, Retention};
 use raftlog_raft::ids::OperationIndex;
 use rand::{Rng as _, RngExt as _};
 
-use super::rig::{NODE, Rig, follows};
+use super::rig::{NODE, ReplicatorFixture, follows};
 use crate::core::{
-    Config, Effect, Event, FetchId, LogOperation, OperationPosition, ReplicatorStartAction,
-    ReplicatorStreamId, StateSnapshot, ToReplicator,
+    FetchId, LogOperation, OperationPosition, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
 };
 
 const SEED: &str = "REPLICATOR_SEED";
@@ -22,7 +22,7 @@ const SEED: &str = "REPLICATOR_SEED";
 const STATE: &[u8] = &[1, 1];
 
 /// The node's log, of which `commit` is committed, and up to `fed` was sent on the open stream.
-struct Cluster {
+struct SimFeedingNode {
     log: Vec<LogOperation>,
     commit: u64,
     fed: u64,
@@ -31,20 +31,20 @@ struct Cluster {
     /// The node's log begins after this index, where the node has a snapshot.
     base: u64,
     /// The snapshot that is being sent on this stream.
-    restoring: Option<Restoring>,
+    restoring: Option<SimSnapshotTransfer>,
     /// Indexes of snapshots that the replicator may have restored.
     restored: BTreeSet<u64>,
     /// Number of snapshots that the replicator sent.
     taken: u64,
 }
 
-struct Restoring {
+struct SimSnapshotTransfer {
     index: u64,
     state: Bytes,
     sent: usize,
 }
 
-impl Cluster {
+impl SimFeedingNode {
     fn position(&self, index: u64) -> OperationPosition {
         match index {
             0 => OperationPosition::default(),
@@ -56,33 +56,33 @@ impl Cluster {
         self.log.len() as u64
     }
 
-    fn grow(&mut self, rig: &mut Rig) {
-        for _ in 0..rig.random.random_range(1..20) {
-            let bytes = if rig.random.random_ratio(1, 4) {
+    fn grow(&mut self, fixture: &mut ReplicatorFixture) {
+        for _ in 0..fixture.random.random_range(1..20) {
+            let bytes = if fixture.random.random_ratio(1, 4) {
                 60_000
             } else {
-                rig.random.random_range(1..400)
+                fixture.random.random_range(1..400)
             };
             let mut data = vec![0; bytes];
-            rig.random.fill_bytes(&mut data);
+            fixture.random.fill_bytes(&mut data);
             self.log
                 .push(follows(self.position(self.last()), self.term, data));
         }
     }
 
     /// A new leader replaces uncommitted operations.
-    fn change_leader(&mut self, rig: &mut Rig) {
+    fn change_leader(&mut self, fixture: &mut ReplicatorFixture) {
         self.term += 1;
-        let keep = rig.random.random_range(self.commit..=self.last());
+        let keep = fixture.random.random_range(self.commit..=self.last());
         self.log.truncate(usize::try_from(keep).unwrap());
         self.fed = self.fed.min(keep);
-        self.grow(rig);
+        self.grow(fixture);
     }
 
     /// Opens a stream and compares the replicator's position with the node's log, like a real node.
-    fn connect(&mut self, rig: &mut Rig) {
-        let stream = rig.opened();
-        let position = rig.core.position();
+    fn connect(&mut self, fixture: &mut ReplicatorFixture) {
+        let stream = fixture.opened();
+        let position = fixture.core.position();
         let agrees = |position: OperationPosition| {
             position.index <= OperationIndex(self.last()) && self.position(position.index.0) == position
         };
@@ -102,7 +102,7 @@ impl Cluster {
             let state = Bytes::from_static(STATE);
             let index = self.base;
             self.fed = index;
-            restoring = Some(Restoring {
+            restoring = Some(SimSnapshotTransfer {
                 index,
                 state,
                 sent: 0,
@@ -113,7 +113,7 @@ impl Cluster {
             })
         };
         self.restoring = restoring;
-        rig.handle(Event::Received {
+        fixture.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::Start {
                 action,
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Sends the next byte of the snapshot.
-    fn restore(&mut self, rig: &mut Rig) {
+    fn restore(&mut self, fixture: &mut ReplicatorFixture) {
         let (Some(stream), Some(restoring)) = (self.stream, &mut self.restoring) else {
             return;
         };
@@ -138,36 +138,39 @@ impl Cluster {
             self.restored.insert(restoring.index);
             self.restoring = None;
         }
-        rig.handle(Event::Received {
+        fixture.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::Restore { offset, data },
         });
     }
 
     /// The replicator sends a snapshot. The node keeps it and compacts its own log.
-    fn snapshot(&mut self, rig: &mut Rig) {
+    fn snapshot(&mut self, fixture: &mut ReplicatorFixture) {
         let Some(stream) = self.stream.filter(|_| self.restoring.is_none()) else {
             return;
         };
-        rig.take_others();
-        rig.handle(Event::Received {
+        fixture.take_other_effects();
+        fixture.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::TakeSnapshot { id: 1 },
         });
-        let given = rig.take_others().into_iter().find_map(|effect| match effect {
-            Effect::Snapshot(_, snapshot) => Some(snapshot.position),
-            _ => None,
-        });
+        let given = fixture
+            .take_other_effects()
+            .into_iter()
+            .find_map(|effect| match effect {
+                ReplicatorCoreEffect::Snapshot(_, snapshot) => Some(snapshot.position),
+                _ => None,
+            });
         if let Some(position) = given {
             assert_eq!(
                 position,
                 self.position(position.index.0),
                 "all operations in it are committed"
             );
-            assert!(position.index <= rig.core.progress().durable_executed_index);
+            assert!(position.index <= fixture.core.progress().durable_executed_index);
             self.base = self.base.max(position.index.0);
             let index = OperationIndex(self.base);
-            rig.handle(Event::Received {
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::SnapshotKept { index },
             });
@@ -176,32 +179,32 @@ impl Cluster {
     }
 
     /// The node receives a snapshot from another node while it is disconnected from the replicator.
-    fn jump(&mut self, rig: &mut Rig) {
+    fn install_peer_snapshot(&mut self, fixture: &mut ReplicatorFixture) {
         if self.stream.is_none() {
-            self.commit = rig.random.random_range(self.commit..=self.last());
-            self.base = rig.random.random_range(self.base..=self.commit);
+            self.commit = fixture.random.random_range(self.commit..=self.last());
+            self.base = fixture.random.random_range(self.base..=self.commit);
         }
     }
 
-    fn feed(&mut self, rig: &mut Rig) {
+    fn feed(&mut self, fixture: &mut ReplicatorFixture) {
         if self.restoring.is_some() {
             return;
         }
-        let Some(stream) = self.stream.filter(|_| rig.core.takes_feed()) else {
+        let Some(stream) = self.stream.filter(|_| fixture.core.accepts_feed()) else {
             return;
         };
-        let to = rig.random.random_range(self.fed..=self.last());
+        let to = fixture.random.random_range(self.fed..=self.last());
         let range = usize::try_from(self.fed).unwrap()..usize::try_from(to).unwrap();
         // Not beyond the operations that were sent: the replicator may have other operations there.
-        rig.feed(stream, &self.log[range], self.commit.min(to));
+        fixture.feed(stream, &self.log[range], self.commit.min(to));
         self.fed = to;
     }
 }
 
-/// A random history with crashes, every second with an age limit. Returns whether operations were dropped,
-/// and whether snapshots were restored and taken.
+/// A random history with crashes; every second history has an age limit. Returns whether operations were dropped, and whether snapshots
+/// were restored and taken.
 fn run(seed: u64) -> (bool, bool, bool) {
-    let config = Config {
+    let config = ReplicatorCoreConfig {
         log: LogConfig {
             cache_bytes: 8 << 10,
             trailing_bytes: Some(0),
@@ -218,10 +221,10 @@ fn run(seed: u64) -> (bool, bool, bool) {
             executing_bytes_max: 16 << 10,
             ..ExecutionConfig::new(NODE)
         },
-        ..Config::new(NODE)
+        ..ReplicatorCoreConfig::new(NODE)
     };
-    let mut rig = Rig::with(config, seed);
-    let mut cluster = Cluster {
+    let mut fixture = ReplicatorFixture::with(config, seed);
+    let mut cluster = SimFeedingNode {
         log: Vec::new(),
         commit: 0,
         fed: 0,
@@ -234,35 +237,35 @@ fn run(seed: u64) -> (bool, bool, bool) {
     };
     let mut lives = Vec::new();
     for _ in 0..600 {
-        match rig.random.random_range(0..100) {
-            0..10 => cluster.grow(&mut rig),
-            10..13 => cluster.change_leader(&mut rig),
-            13..20 => cluster.commit = rig.random.random_range(cluster.commit..=cluster.last()),
-            20..25 if cluster.stream.is_none() => cluster.connect(&mut rig),
+        match fixture.random.random_range(0..100) {
+            0..10 => cluster.grow(&mut fixture),
+            10..13 => cluster.change_leader(&mut fixture),
+            13..20 => cluster.commit = fixture.random.random_range(cluster.commit..=cluster.last()),
+            20..25 if cluster.stream.is_none() => cluster.connect(&mut fixture),
             25..28 => {
                 if let Some(stream) = cluster.stream.take() {
-                    rig.handle(Event::NodeClosed { stream });
+                    fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
                 }
             }
-            28..44 => cluster.feed(&mut rig),
-            44..46 => cluster.restore(&mut rig),
-            46..47 => cluster.snapshot(&mut rig),
-            47..48 => cluster.jump(&mut rig),
-            48..68 => drop(rig.disk_step()),
-            68..88 => drop(rig.execute_step()),
-            88..94 => drop(rig.wake_step()),
+            28..44 => cluster.feed(&mut fixture),
+            44..46 => cluster.restore(&mut fixture),
+            46..47 => cluster.snapshot(&mut fixture),
+            47..48 => cluster.install_peer_snapshot(&mut fixture),
+            48..68 => drop(fixture.disk_step()),
+            68..88 => drop(fixture.execute_step()),
+            88..94 => drop(fixture.wake_step()),
             // The clock may be set to any time.
             94..97 => {
-                let unix_millis = rig.random.random_range(0..40_000);
-                rig.handle(Event::Tick { unix_millis });
+                let unix_millis = fixture.random.random_range(0..40_000);
+                fixture.handle(ReplicatorCoreEvent::Tick { unix_millis });
             }
             97.. => {
-                let told = rig.core.progress();
-                let dropped = rig.core.status().compacted_through;
-                let power_failure = rig.random.random_bool(0.5);
-                rig.restart(power_failure);
+                let told = fixture.core.progress();
+                let dropped = fixture.core.status().compacted_through;
+                let power_failure = fixture.random.random_bool(0.5);
+                fixture.restart(power_failure);
                 cluster.stream = None;
-                let now = rig.core.progress();
+                let now = fixture.core.progress();
                 assert!(
                     told.durable_executed_index <= now.executed_index,
                     "{told:?} {now:?}"
@@ -272,12 +275,15 @@ fn run(seed: u64) -> (bool, bool, bool) {
                         || cluster.restored.contains(&now.executed_index.0),
                     "nothing counts as executed that was not, nor is in a snapshot: {told:?} {now:?}"
                 );
-                let first = rig.core.status().compacted_through;
+                let first = fixture.core.status().compacted_through;
                 assert!(
                     first <= now.executed_index && first >= dropped,
                     "{dropped} {first}"
                 );
-                lives.push((std::mem::take(&mut rig.printed), now.executed_index.0));
+                lives.push((
+                    std::mem::take(&mut fixture.executed_indexes),
+                    now.executed_index.0,
+                ));
             }
             _ => {}
         }
@@ -285,39 +291,48 @@ fn run(seed: u64) -> (bool, bool, bool) {
     // Finally, everything is committed and executed.
     cluster.commit = cluster.last();
     if let Some(stream) = cluster.stream.take() {
-        rig.handle(Event::NodeClosed { stream });
+        fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
     }
-    cluster.connect(&mut rig);
-    while cluster.fed < cluster.last() || rig.progress.durable_executed_index < OperationIndex(cluster.last())
+    cluster.connect(&mut fixture);
+    while cluster.fed < cluster.last()
+        || fixture.progress.durable_executed_index < OperationIndex(cluster.last())
     {
-        cluster.restore(&mut rig);
-        cluster.feed(&mut rig);
-        rig.settle();
+        cluster.restore(&mut fixture);
+        cluster.feed(&mut fixture);
+        fixture.settle();
     }
-    assert_eq!(rig.core.position().executed, cluster.position(cluster.last()));
-    check(&lives, &rig.printed, cluster.last(), &cluster.restored);
-    read_all(&mut rig, &cluster.log);
-    let dropped = rig.core.status().compacted_through > OperationIndex(0);
+    assert_eq!(fixture.core.position().executed, cluster.position(cluster.last()));
+    check(
+        &lives,
+        &fixture.executed_indexes,
+        cluster.last(),
+        &cluster.restored,
+    );
+    read_all(&mut fixture, &cluster.log);
+    let dropped = fixture.core.status().compacted_through > OperationIndex(0);
     (dropped, !cluster.restored.is_empty(), cluster.taken > 0)
 }
 
-/// The replicator's log matches that of the node, and requests for earlier operations are refused.
-fn read_all(rig: &mut Rig, log: &[LogOperation]) {
-    let first = rig.core.status().compacted_through + 1;
+/// The replicator's log matches that of the node, and requests for earlier operations are rejected.
+fn read_all(fixture: &mut ReplicatorFixture, log: &[LogOperation]) {
+    let first = fixture.core.status().compacted_through + 1;
     let mut next = first.saturating_sub(1).max(OperationIndex(1));
     while next <= OperationIndex(log.len() as u64) {
-        rig.take_others();
-        rig.handle(Event::Fetch {
+        fixture.take_other_effects();
+        fixture.handle(ReplicatorCoreEvent::Fetch {
             id: FetchId(1),
             from: next,
             to: OperationIndex::MAX,
             bytes_max: 100_000,
         });
-        rig.settle();
-        let fetched = rig.take_others().into_iter().find_map(|effect| match effect {
-            Effect::Fetched { result, .. } => Some(result),
-            _ => None,
-        });
+        fixture.settle();
+        let fetched = fixture
+            .take_other_effects()
+            .into_iter()
+            .find_map(|effect| match effect {
+                ReplicatorCoreEffect::Fetched { result, .. } => Some(result),
+                _ => None,
+            });
         match fetched.expect("an answer") {
             Ok(operations) => {
                 let at = usize::try_from(next.0).unwrap() - 1;

@@ -5,12 +5,12 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_storage::{FileName, Op};
 
-use super::rig::{NODE, Rig, cluster, follows_at, member};
+use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
-use crate::core::{Effect, Event, LogOperation, Parent, ReplicatorStartAction};
+use crate::core::{LogOperation, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction};
 
-/// Commits an erasure of the operation with this index, and turns that into a stub in `log`.
-pub(super) fn erase(rig: &mut Rig, log: &mut Vec<LogOperation>, index: u64) {
+/// Commits an erasure of the operation with this index, and turns that into a tombstone in `log`.
+pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, index: u64) {
     let last = log.last().unwrap().position();
     let erasure = ErasureSelection {
         indexes: [index].into(),
@@ -23,24 +23,24 @@ pub(super) fn erase(rig: &mut Rig, log: &mut Vec<LogOperation>, index: u64) {
     let attributes = operation.attributes.as_mut().unwrap();
     attributes.envelope = envelope;
     attributes.hash = attributes.expected_hash(last.attributes_hash);
-    let stream = rig.started(ReplicatorStartAction::TruncateTo(last.index), 0);
-    rig.feed(stream, std::slice::from_ref(&operation), operation.index.0);
-    rig.settle();
+    let stream = fixture.started(ReplicatorStartAction::TruncateTo(last.index), 0);
+    fixture.feed(stream, std::slice::from_ref(&operation), operation.index.0);
+    fixture.settle();
     log[usize::try_from(index - 1).unwrap()].erase();
     log.push(operation);
 }
 
 /// Runs a pass, and returns the chunks that it replaces.
-pub(super) fn pass(rig: &mut Rig) -> Vec<FileName> {
-    rig.handle(Event::EraseNow(rig.core.erasure().last));
+pub(super) fn pass(fixture: &mut ReplicatorFixture) -> Vec<FileName> {
+    fixture.handle(ReplicatorCoreEvent::EraseNow(fixture.core.erasure().last));
     let mut written = Vec::new();
     loop {
-        if let Some((_, Op::Replace { file, .. })) = rig.disk_queue.front()
+        if let Some((_, Op::Replace { file, .. })) = fixture.disk_queue.front()
             && FileName::parse_chunk(&file.to_string()).is_some()
         {
             written.push(*file);
         }
-        if !rig.disk_step() && !rig.wake_step() {
+        if !fixture.disk_step() && !fixture.wake_step() {
             return written;
         }
     }
@@ -49,64 +49,65 @@ pub(super) fn pass(rig: &mut Rig) -> Vec<FileName> {
 #[test]
 fn one_pass_writes_each_affected_chunk_once_and_none_that_obeys() {
     let mut log = events("order", 30);
-    let mut rig = sealed(&log, 1);
+    let mut fixture = sealed(&log, 1);
     for index in [12, 13, 25] {
-        erase(&mut rig, &mut log, index);
+        erase(&mut fixture, &mut log, index);
     }
-    assert_readable(&mut rig, &log);
-    assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
-    assert_eq!(pass(&mut rig), [chunk(11, 20), chunk(21, 30)]);
+    assert_readable(&mut fixture, &log);
+    assert_eq!(fixture.core.erasure().erased_through, OperationIndex(0));
+    assert_eq!(pass(&mut fixture), [chunk(11, 20), chunk(21, 30)]);
 
-    erase(&mut rig, &mut log, 12);
-    assert_eq!(pass(&mut rig), []);
-    rig.restart_after_power_failure();
-    assert_eq!(rig.core.erasure().erased_through, OperationIndex(34));
-    assert_readable(&mut rig, &log);
+    erase(&mut fixture, &mut log, 12);
+    assert_eq!(pass(&mut fixture), []);
+    fixture.restart_after_power_failure();
+    assert_eq!(fixture.core.erasure().erased_through, OperationIndex(34));
+    assert_readable(&mut fixture, &log);
 }
 
 #[test]
 fn a_damaged_chunk_blocks_a_pass_until_it_is_put_back() {
     let mut log = events("order", 30);
-    let mut rig = sealed(&log, 1);
-    let intact = rig.disk.content(chunk(11, 20)).unwrap().to_vec();
-    put(&mut rig, chunk(11, 20), &intact[..intact.len() - 1]);
-    erase(&mut rig, &mut log, 12);
-    pass(&mut rig);
-    let segments = rig.core.status().wal_segments;
-    pass(&mut rig);
+    let mut fixture = sealed(&log, 1);
+    let intact = fixture.disk.content(chunk(11, 20)).unwrap().to_vec();
+    put(&mut fixture, chunk(11, 20), &intact[..intact.len() - 1]);
+    erase(&mut fixture, &mut log, 12);
+    pass(&mut fixture);
+    let segments = fixture.core.status().wal_segments;
+    pass(&mut fixture);
     assert_eq!(
-        rig.core.status().wal_segments,
+        fixture.core.status().wal_segments,
         segments,
         "another attempt takes no space"
     );
-    assert!(rig.core.erasure().is_blocked);
-    assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
+    assert!(fixture.core.erasure().is_blocked);
+    assert_eq!(fixture.core.erasure().erased_through, OperationIndex(0));
 
-    put(&mut rig, chunk(11, 20), &intact);
-    pass(&mut rig);
-    assert_eq!(rig.core.erasure().erased_through, OperationIndex(31));
-    assert_readable(&mut rig, &log);
+    put(&mut fixture, chunk(11, 20), &intact);
+    pass(&mut fixture);
+    assert_eq!(fixture.core.erasure().erased_through, OperationIndex(31));
+    assert_readable(&mut fixture, &log);
 }
 
 #[test]
 fn a_history_with_the_same_hashes_does_not_join_a_restore_with_other_stubs() {
     let log = events("order", 10);
-    let mut rig = sealed(&log, 1);
-    rig.restart_after_kill();
+    let mut fixture = sealed(&log, 1);
+    fixture.restart_after_kill();
     let parent = Parent {
         cluster: cluster(1),
         operation_index: log[9].index,
         running_hash: log[9].running_hash,
     };
-    rig.opened_with(
+    fixture.opened_with(
         id_after_erasure(cluster(1), cluster(2)),
         member(12),
         NODE,
         Some(parent),
     );
     assert!(
-        rig.others
+        fixture
+            .other_effects
             .iter()
-            .any(|effect| matches!(effect, Effect::Quarantine { fork: None, .. }))
+            .any(|effect| matches!(effect, ReplicatorCoreEffect::Quarantine { fork: None, .. }))
     );
 }

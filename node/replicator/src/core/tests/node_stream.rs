@@ -4,34 +4,37 @@ use raftlog_executors::Order;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 
-use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
+use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    Effect, Event, LogOperation, Notice, OperationPosition, Parent, Refusal, ReplicatorPosition,
-    ReplicatorStartAction, ReplicatorStreamId, Status, Story, ToReplicator,
+    LogOperation, NodeStreamRejection, OperationPosition, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent,
+    ReplicatorCoreStatus, ReplicatorNotice, ReplicatorPosition, ReplicatorStartAction, ReplicatorStreamId,
+    ReplicatorTraceLine, ToReplicator,
 };
 
 /// The replicator's reaction.
 #[derive(Debug, PartialEq, Eq)]
-enum Taken {
+enum NodeMessageOutcome {
     /// The last index of the log, and the commit index.
     Holds(u64, u64),
-    Refused,
+    Rejected,
     Fatal,
 }
 
-fn taken(rig: &mut Rig) -> Taken {
-    let effects = rig.take_others();
+fn message_outcome(fixture: &mut ReplicatorFixture) -> NodeMessageOutcome {
+    let effects = fixture.take_other_effects();
     if fatal(&effects).is_some() {
-        return Taken::Fatal;
+        return NodeMessageOutcome::Fatal;
     }
-    if effects
-        .iter()
-        .any(|effect| matches!(effect, Effect::Close(_, Refusal::Protocol { .. })))
-    {
-        return Taken::Refused;
+    if effects.iter().any(|effect| {
+        matches!(
+            effect,
+            ReplicatorCoreEffect::Close(_, NodeStreamRejection::Protocol { .. })
+        )
+    }) {
+        return NodeMessageOutcome::Rejected;
     }
-    let Status { last, commit, .. } = rig.core.status();
-    Taken::Holds(last.index.0, commit.index.0)
+    let ReplicatorCoreStatus { last, commit, .. } = fixture.core.status();
+    NodeMessageOutcome::Holds(last.index.0, commit.index.0)
 }
 
 #[test]
@@ -39,28 +42,32 @@ fn start_actions() {
     use ReplicatorStartAction::{ResumeFrom, TruncateTo, WaitUntil};
     // The log has 5 operations, of which 3 are committed.
     for (action, commit, expected) in [
-        (ResumeFrom(OperationIndex(6)), 3, Taken::Holds(5, 3)),
-        (ResumeFrom(OperationIndex(6)), 5, Taken::Holds(5, 5)),
-        (ResumeFrom(OperationIndex(6)), 99, Taken::Holds(5, 5)),
-        (ResumeFrom(OperationIndex(6)), 1, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(6)), 3, NodeMessageOutcome::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(6)), 5, NodeMessageOutcome::Holds(5, 5)),
+        (ResumeFrom(OperationIndex(6)), 99, NodeMessageOutcome::Holds(5, 5)),
+        (ResumeFrom(OperationIndex(6)), 1, NodeMessageOutcome::Holds(5, 3)),
         // Both logs are only known to agree up to 3: the operations that the node has committed beyond may
         // differ from those here.
-        (ResumeFrom(OperationIndex(4)), 5, Taken::Holds(5, 3)),
-        (ResumeFrom(OperationIndex(7)), 5, Taken::Refused),
-        (ResumeFrom(OperationIndex(3)), 5, Taken::Refused),
-        (ResumeFrom(OperationIndex(0)), 5, Taken::Refused),
-        (ResumeFrom(OperationIndex::MAX), 5, Taken::Refused),
-        (TruncateTo(OperationIndex(4)), 3, Taken::Holds(4, 3)),
-        (TruncateTo(OperationIndex(3)), 5, Taken::Holds(3, 3)),
-        (TruncateTo(OperationIndex(5)), 5, Taken::Holds(5, 5)),
-        (TruncateTo(OperationIndex(6)), 5, Taken::Refused),
-        (TruncateTo(OperationIndex(2)), 2, Taken::Fatal),
-        (TruncateTo(OperationIndex(0)), 0, Taken::Fatal),
-        (WaitUntil(OperationIndex(3)), 1, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(4)), 5, NodeMessageOutcome::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(7)), 5, NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex(3)), 5, NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex(0)), 5, NodeMessageOutcome::Rejected),
+        (ResumeFrom(OperationIndex::MAX), 5, NodeMessageOutcome::Rejected),
+        (TruncateTo(OperationIndex(4)), 3, NodeMessageOutcome::Holds(4, 3)),
+        (TruncateTo(OperationIndex(3)), 5, NodeMessageOutcome::Holds(3, 3)),
+        (TruncateTo(OperationIndex(5)), 5, NodeMessageOutcome::Holds(5, 5)),
+        (TruncateTo(OperationIndex(6)), 5, NodeMessageOutcome::Rejected),
+        (TruncateTo(OperationIndex(2)), 2, NodeMessageOutcome::Fatal),
+        (TruncateTo(OperationIndex(0)), 0, NodeMessageOutcome::Fatal),
+        (WaitUntil(OperationIndex(3)), 1, NodeMessageOutcome::Holds(5, 3)),
     ] {
-        let (mut rig, _) = Rig::holding(&log(&[1, 1, 1, 1, 1]), 3);
-        rig.started(action, commit);
-        assert_eq!(taken(&mut rig), expected, "{action:?}, commit {commit}");
+        let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1, 1, 1, 1]), 3);
+        fixture.started(action, commit);
+        assert_eq!(
+            message_outcome(&mut fixture),
+            expected,
+            "{action:?}, commit {commit}"
+        );
     }
 }
 
@@ -78,44 +85,84 @@ fn fed_operations() {
     let after = follows(ours[4].position(), 1, "x");
     // The log has 5 operations, of which 3 are committed.
     for (name, operations, commit, expected) in [
-        ("nothing", &[][..], 3, Taken::Holds(5, 3)),
-        ("a commit index alone", &[], 4, Taken::Holds(5, 4)),
-        ("a commit index from the past", &[], 1, Taken::Holds(5, 3)),
-        ("a commit index beyond", &[], 9, Taken::Holds(5, 5)),
+        ("nothing", &[][..], 3, NodeMessageOutcome::Holds(5, 3)),
+        ("a commit index alone", &[], 4, NodeMessageOutcome::Holds(5, 4)),
+        (
+            "a commit index from the past",
+            &[],
+            1,
+            NodeMessageOutcome::Holds(5, 3),
+        ),
+        ("a commit index beyond", &[], 9, NodeMessageOutcome::Holds(5, 5)),
         (
             "the next operation",
             std::slice::from_ref(&after),
             6,
-            Taken::Holds(6, 6),
+            NodeMessageOutcome::Holds(6, 6),
         ),
-        ("the same once more", &ours[3..], 5, Taken::Holds(5, 5)),
-        ("another tail", &theirs[3..], 3, Taken::Holds(6, 3)),
-        ("a shorter other tail", &theirs[3..4], 9, Taken::Holds(4, 4)),
-        ("a gap", &[follows(after.position(), 1, "y")], 3, Taken::Refused),
+        (
+            "the same once more",
+            &ours[3..],
+            5,
+            NodeMessageOutcome::Holds(5, 5),
+        ),
+        ("another tail", &theirs[3..], 3, NodeMessageOutcome::Holds(6, 3)),
+        (
+            "a shorter other tail",
+            &theirs[3..4],
+            9,
+            NodeMessageOutcome::Holds(4, 4),
+        ),
+        (
+            "a gap",
+            &[follows(after.position(), 1, "y")],
+            3,
+            NodeMessageOutcome::Rejected,
+        ),
         (
             "a step back within",
             &[after.clone(), after.clone()],
             3,
-            Taken::Refused,
+            NodeMessageOutcome::Rejected,
         ),
-        ("an empty operation", &[empty], 3, Taken::Refused),
-        ("an operation that is too long", &[long], 3, Taken::Refused),
-        ("a wrong hash", &[bad_hash], 3, Taken::Fatal),
-        ("a tail of another log", &theirs[4..5], 3, Taken::Fatal),
-        ("a committed operation", &[other_commit], 3, Taken::Fatal),
-        ("a committed operation once more", &ours[2..3], 3, Taken::Fatal),
+        ("an empty operation", &[empty], 3, NodeMessageOutcome::Rejected),
+        (
+            "an operation that is too long",
+            &[long],
+            3,
+            NodeMessageOutcome::Rejected,
+        ),
+        ("a wrong hash", &[bad_hash], 3, NodeMessageOutcome::Fatal),
+        (
+            "a tail of another log",
+            &theirs[4..5],
+            3,
+            NodeMessageOutcome::Fatal,
+        ),
+        (
+            "a committed operation",
+            &[other_commit],
+            3,
+            NodeMessageOutcome::Fatal,
+        ),
+        (
+            "a committed operation once more",
+            &ours[2..3],
+            3,
+            NodeMessageOutcome::Fatal,
+        ),
     ] {
-        let (mut rig, stream) = Rig::holding(&ours, 3);
-        rig.feed(stream, operations, commit);
-        assert_eq!(taken(&mut rig), expected, "{name}");
+        let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 3);
+        fixture.feed(stream, operations, commit);
+        assert_eq!(message_outcome(&mut fixture), expected, "{name}");
     }
 }
 
 #[test]
 fn fatal_errors_name_the_index() {
     let ours = log(&[1, 1, 1]);
-    let (mut rig, stream) = Rig::holding(&ours, 3);
-    rig.feed(
+    let (mut fixture, stream) = ReplicatorFixture::holding(&ours, 3);
+    fixture.feed(
         stream,
         &[LogOperation {
             running_hash: 0,
@@ -123,30 +170,30 @@ fn fatal_errors_name_the_index() {
         }],
         3,
     );
-    let effects = rig.take_others();
+    let effects = fixture.take_other_effects();
     let why = fatal(&effects).unwrap();
     assert!(
         why.contains("operation 4 of node 1") && !why.contains('\n'),
         "{why}"
     );
-    let (mut rig, _) = Rig::holding(&ours, 3);
-    rig.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
-    let effects = rig.take_others();
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 3);
+    fixture.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
+    let effects = fixture.take_other_effects();
     let why = fatal(&effects).unwrap();
     assert!(
         why.contains("index 2 dropped") && why.contains("commit index 3"),
         "{why}"
     );
     // The replicator handles no further events.
-    rig.handle(Event::Wake);
-    assert!(rig.take_others().is_empty());
+    fixture.handle(ReplicatorCoreEvent::Wake);
+    assert!(fixture.take_other_effects().is_empty());
 }
 
 #[test]
 fn position_is_the_first_message() {
     let ours = log(&[1, 1, 2]);
-    let (mut rig, _) = Rig::holding(&ours, 2);
-    let stream = rig.opened();
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 2);
+    let stream = fixture.opened();
     let empty = ReplicatorPosition {
         feature_level: FeatureLevel::LATEST,
         directory_level: Some(FeatureLevel::FIRST),
@@ -161,46 +208,52 @@ fn position_is_the_first_message() {
         executed: ours[1].position(),
         ..empty
     };
-    let effects = rig.take_others();
+    let effects = fixture.take_other_effects();
     assert!(
-        matches!(effects[..], [Effect::Close(ReplicatorStreamId(1), Refusal::Replaced { node: NODE }),
-            Effect::Position(s, position)] if s == stream && position == expected),
+        matches!(effects[..], [ReplicatorCoreEffect::Close(ReplicatorStreamId(1), NodeStreamRejection::Replaced { node: NODE }),
+            ReplicatorCoreEffect::Position(s, position)] if s == stream && position == expected),
         "{effects:?}"
     );
-    assert_eq!(Rig::new().core.position(), empty);
+    assert_eq!(ReplicatorFixture::new().core.position(), empty);
 }
 
 #[test]
 fn other_clusters_and_nodes_are_refused() {
     let ours = log(&[1, 1]);
-    let (mut rig, old) = Rig::holding(&ours, 2);
-    rig.handle(Event::NodeClosed { stream: old });
-    assert!(rig.core.readiness().ready, "its node being away does not matter");
-    let wrong = rig.opened_by(cluster(2), member(11), NODE);
-    let effects = rig.take_others();
+    let (mut fixture, old) = ReplicatorFixture::holding(&ours, 2);
+    fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
+    assert!(
+        fixture.core.readiness().ready,
+        "its node being away does not matter"
+    );
+    let wrong = fixture.opened_by(cluster(2), member(11), NODE);
+    let effects = fixture.take_other_effects();
     let [
-        Effect::Notice(Notice::Refused(_)),
-        Effect::Close(stream, refusal @ Refusal::WrongCluster { .. }),
+        ReplicatorCoreEffect::Notice(ReplicatorNotice::Rejected(_)),
+        ReplicatorCoreEffect::Close(stream, rejection @ NodeStreamRejection::WrongCluster { .. }),
     ] = &effects[..]
     else {
         panic!("{effects:?}")
     };
     assert_eq!(*stream, wrong);
     for id in [cluster(1), cluster(2)] {
-        assert!(refusal.to_string().contains(&id.to_string()), "{refusal}");
+        assert!(rejection.to_string().contains(&id.to_string()), "{rejection}");
     }
-    assert!(!rig.core.readiness().ready);
-    assert_eq!(rig.core.readiness().reason, refusal.to_string());
-    rig.opened_by(cluster(1), member(11), 3);
+    assert!(!fixture.core.readiness().ready);
+    assert_eq!(fixture.core.readiness().reason, rejection.to_string());
+    fixture.opened_by(cluster(1), member(11), 3);
     assert!(matches!(
-        rig.take_others()[..],
-        [_, Effect::Close(_, Refusal::WrongNode { node: 3, ours: NODE })]
+        fixture.take_other_effects()[..],
+        [
+            _,
+            ReplicatorCoreEffect::Close(_, NodeStreamRejection::WrongNode { node: 3, ours: NODE })
+        ]
     ));
     // The replicator accepts its own node, and a stray node does not disturb that.
-    rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
-    rig.opened_by(cluster(2), member(11), NODE);
-    assert!(rig.core.readiness().ready);
-    assert_eq!(rig.core.status().connected, Some(NODE));
+    fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
+    fixture.opened_by(cluster(2), member(11), NODE);
+    assert!(fixture.core.readiness().ready);
+    assert_eq!(fixture.core.status().connected, Some(NODE));
 }
 
 /// A recovered cluster has its parent's operations up to a certain position. A replicator continues if its own
@@ -227,12 +280,12 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         ),
         ("another parent", 2, parent(2, cluster(3)), false),
     ] {
-        let (mut rig, old) = Rig::holding(&ours, committed);
-        rig.handle(Event::NodeClosed { stream: old });
-        rig.take_others();
-        let stream = rig.opened_with(cluster(2), member(12), NODE, Some(parent));
-        let effects = rig.take_others();
-        let greeted = matches!(effects[..], [Effect::Position(..)]);
+        let (mut fixture, old) = ReplicatorFixture::holding(&ours, committed);
+        fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
+        fixture.take_other_effects();
+        let stream = fixture.opened_with(cluster(2), member(12), NODE, Some(parent));
+        let effects = fixture.take_other_effects();
+        let greeted = matches!(effects[..], [ReplicatorCoreEffect::Position(..)]);
         assert_eq!(greeted, welcome, "{name}: {effects:?}");
         if !welcome {
             continue;
@@ -248,7 +301,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
                 cluster(2),
             ),
         ] {
-            rig.handle(Event::Received {
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::Start {
                     action,
@@ -257,14 +310,19 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
                     snapshot_follows: false,
                 },
             });
-            assert_eq!(rig.core.position().cluster_id, Some(cluster), "{name}");
+            assert_eq!(fixture.core.position().cluster_id, Some(cluster), "{name}");
         }
-        let effects = rig.take_others();
-        let adopted = |effect: &Effect| matches!(effect, Effect::Notice(Notice::Adopted { .. }));
+        let effects = fixture.take_other_effects();
+        let adopted = |effect: &ReplicatorCoreEffect| {
+            matches!(
+                effect,
+                ReplicatorCoreEffect::Notice(ReplicatorNotice::Adopted { .. })
+            )
+        };
         assert!(effects.iter().any(adopted), "{name}: {effects:?}");
-        rig.settle();
-        rig.restart_after_power_failure();
-        assert_eq!(rig.core.position().cluster_id, Some(cluster(2)), "{name}");
+        fixture.settle();
+        fixture.restart_after_power_failure();
+        assert_eq!(fixture.core.position().cluster_id, Some(cluster(2)), "{name}");
     }
 }
 
@@ -282,35 +340,39 @@ fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
         ("another node", 3, NODE + 1, Some(parent), false),
         ("no recovery", 3, NODE, None, false),
     ] {
-        let (mut rig, old) = Rig::holding(&ours, committed);
-        rig.handle(Event::NodeClosed { stream: old });
-        rig.take_others();
-        rig.opened_with(cluster(2), member(12), node, parent);
-        let effects = rig.take_others();
-        let of_ours =
-            |effect: &Effect| matches!(effect, Effect::Quarantine { cluster: of, .. } if *of == cluster(1));
+        let (mut fixture, old) = ReplicatorFixture::holding(&ours, committed);
+        fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
+        fixture.take_other_effects();
+        fixture.opened_with(cluster(2), member(12), node, parent);
+        let effects = fixture.take_other_effects();
+        let of_ours = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Quarantine { cluster: of, .. } if *of == cluster(1));
         assert_eq!(effects.iter().any(of_ours), given_up, "{name}: {effects:?}");
         assert!(
             !given_up || effects.len() == 1,
             "nothing comes after it: {effects:?}"
         );
     }
-    let (mut rig, _) = Rig::holding(&ours, 3);
-    rig.take_others();
-    rig.opened_with(cluster(2), member(12), NODE, Some(parent));
-    let effects = rig.take_others();
-    let refused = |effect: &Effect| matches!(effect, Effect::Close(_, Refusal::OtherPast { .. }));
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours, 3);
+    fixture.take_other_effects();
+    fixture.opened_with(cluster(2), member(12), NODE, Some(parent));
+    let effects = fixture.take_other_effects();
+    let rejected = |effect: &ReplicatorCoreEffect| {
+        matches!(
+            effect,
+            ReplicatorCoreEffect::Close(_, NodeStreamRejection::DivergedHistory { .. })
+        )
+    };
     assert!(
-        effects.iter().any(refused),
+        effects.iter().any(rejected),
         "its own node is connected: {effects:?}"
     );
 }
 
 #[test]
 fn new_member_id_is_recorded() {
-    let (mut rig, _) = Rig::holding(&log(&[1, 1]), 2);
-    let stream = rig.opened_by(cluster(1), member(12), NODE);
-    rig.handle(Event::Received {
+    let (mut fixture, _) = ReplicatorFixture::holding(&log(&[1, 1]), 2);
+    let stream = fixture.opened_by(cluster(1), member(12), NODE);
+    fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::Start {
             action: ReplicatorStartAction::ResumeFrom(OperationIndex(3)),
@@ -320,13 +382,13 @@ fn new_member_id_is_recorded() {
         },
     });
     let before = Some(member(11));
-    let told = rig.take_others().into_iter().any(|effect| {
-        matches!(effect, Effect::Notice(Notice::Paired { member: m, before: b, .. }) if m == member(12) && b == before)
+    let told = fixture.take_other_effects().into_iter().any(|effect| {
+        matches!(effect, ReplicatorCoreEffect::Notice(ReplicatorNotice::Paired { member: m, before: b, .. }) if m == member(12) && b == before)
     });
     assert!(told);
-    rig.settle();
-    rig.restart_after_power_failure();
-    let position = rig.core.position();
+    fixture.settle();
+    fixture.restart_after_power_failure();
+    let position = fixture.core.position();
     assert_eq!(
         (position.cluster_id, position.member_id),
         (Some(cluster(1)), Some(member(12)))
@@ -337,10 +399,10 @@ fn new_member_id_is_recorded() {
 #[test]
 fn messages_on_a_replaced_stream_are_ignored() {
     let ours = log(&[1, 1, 1]);
-    let (mut rig, old) = Rig::holding(&ours[..2], 2);
-    let new = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
-    rig.feed(old, &ours[2..], 3);
-    rig.handle(Event::Received {
+    let (mut fixture, old) = ReplicatorFixture::holding(&ours[..2], 2);
+    let new = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
+    fixture.feed(old, &ours[2..], 3);
+    fixture.handle(ReplicatorCoreEvent::Received {
         stream: old,
         message: ToReplicator::Start {
             action: ReplicatorStartAction::TruncateTo(OperationIndex(0)),
@@ -349,19 +411,19 @@ fn messages_on_a_replaced_stream_are_ignored() {
             snapshot_follows: false,
         },
     });
-    rig.handle(Event::NodeClosed { stream: old });
-    assert_eq!(rig.core.progress().last_index, OperationIndex(2));
-    rig.feed(new, &ours[2..], 3);
-    assert_eq!(rig.core.progress().commit_index, OperationIndex(3));
+    fixture.handle(ReplicatorCoreEvent::NodeClosed { stream: old });
+    assert_eq!(fixture.core.progress().last_index, OperationIndex(2));
+    fixture.feed(new, &ours[2..], 3);
+    assert_eq!(fixture.core.progress().commit_index, OperationIndex(3));
 }
 
 #[test]
 fn node_that_catches_up_starts_the_stream_again() {
     let ours = log(&[1, 1, 1, 1]);
-    let (mut rig, _) = Rig::holding(&ours[..3], 3);
-    let stream = rig.started(ReplicatorStartAction::WaitUntil(OperationIndex(3)), 1);
-    assert_eq!(rig.core.progress().commit_index, OperationIndex(3));
-    rig.handle(Event::Received {
+    let (mut fixture, _) = ReplicatorFixture::holding(&ours[..3], 3);
+    let stream = fixture.started(ReplicatorStartAction::WaitUntil(OperationIndex(3)), 1);
+    assert_eq!(fixture.core.progress().commit_index, OperationIndex(3));
+    fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::Start {
             action: ReplicatorStartAction::ResumeFrom(OperationIndex(4)),
@@ -370,28 +432,28 @@ fn node_that_catches_up_starts_the_stream_again() {
             snapshot_follows: false,
         },
     });
-    rig.feed(stream, &ours[3..], 4);
-    assert_eq!(rig.core.progress().commit_index, OperationIndex(4));
+    fixture.feed(stream, &ours[3..], 4);
+    assert_eq!(fixture.core.progress().commit_index, OperationIndex(4));
 }
 
 #[test]
 fn operations_before_the_start_are_refused() {
     let ours = log(&[1]);
-    let mut rig = Rig::new();
-    let stream = rig.opened();
-    rig.feed(stream, &ours, 1);
-    assert_eq!(taken(&mut rig), Taken::Refused);
-    assert_eq!(rig.core.position().last, OperationPosition::default());
+    let mut fixture = ReplicatorFixture::new();
+    let stream = fixture.opened();
+    fixture.feed(stream, &ours, 1);
+    assert_eq!(message_outcome(&mut fixture), NodeMessageOutcome::Rejected);
+    assert_eq!(fixture.core.position().last, OperationPosition::default());
 }
 
 #[test]
 fn replicator_is_ready_with_the_operations_committed_at_its_start() {
     let ours = log(&[1, 1, 1]);
-    let mut rig = Rig::new();
-    let mut reasons = vec![rig.core.readiness()];
-    let stream = rig.opened();
-    reasons.push(rig.core.readiness());
-    rig.handle(Event::Received {
+    let mut fixture = ReplicatorFixture::new();
+    let mut reasons = vec![fixture.core.readiness()];
+    let stream = fixture.opened();
+    reasons.push(fixture.core.readiness());
+    fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::Start {
             action: ReplicatorStartAction::ResumeFrom(OperationIndex(1)),
@@ -400,9 +462,9 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
             snapshot_follows: false,
         },
     });
-    reasons.push(rig.core.readiness());
-    rig.feed(stream, &ours[..1], 1);
-    reasons.push(rig.core.readiness());
+    reasons.push(fixture.core.readiness());
+    fixture.feed(stream, &ours[..1], 1);
+    reasons.push(fixture.core.readiness());
     assert!(reasons.iter().all(|readiness| !readiness.ready), "{reasons:?}");
     let texts: Vec<&str> = reasons
         .iter()
@@ -417,32 +479,38 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
             "catching up: holds 1 of 2 committed operations",
         ]
     );
-    rig.feed(stream, &ours[1..2], 2);
-    assert!(rig.core.readiness().ready, "execution does not count");
-    rig.handle(Event::NodeClosed { stream });
-    assert!(rig.core.readiness().ready);
+    fixture.feed(stream, &ours[1..2], 2);
+    assert!(fixture.core.readiness().ready, "execution does not count");
+    fixture.handle(ReplicatorCoreEvent::NodeClosed { stream });
+    assert!(fixture.core.readiness().ready);
 }
 
 #[test]
 fn log_lines_are_in_order() {
-    let mut rig = Rig::new();
-    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    rig.take_others();
-    rig.core.handle(Event::Received {
+    let mut fixture = ReplicatorFixture::new();
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+    fixture.take_other_effects();
+    fixture.core.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::Feed {
             operations: log(&[1, 1]),
             commit: OperationIndex(1),
         },
     });
-    let story: Vec<String> = rig
+    let story: Vec<String> = fixture
         .core
         .effects()
         .into_iter()
         .filter_map(|effect| match effect {
-            Effect::Story(Story::Replicated { from }) => Some(format!("replicated {from}")),
-            Effect::Story(Story::Committed { commit, total }) => Some(format!("commit {commit} of {total}")),
-            Effect::Executor(Order::Execute(run)) => Some(format!("execute {}", run.operations[0].index)),
+            ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Replicated { from }) => {
+                Some(format!("replicated {from}"))
+            }
+            ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Committed { commit, total }) => {
+                Some(format!("commit {commit} of {total}"))
+            }
+            ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
+                Some(format!("execute {}", run.operations[0].index))
+            }
             _ => None,
         })
         .collect();

@@ -5,23 +5,23 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::FileName;
 
 use super::erasure::{erase, pass};
-use super::rig::Rig;
-use super::scrubs::{backup, damaged, rot, tick};
+use super::rig::ReplicatorFixture;
+use super::scrubs::{backup, corrupt, damaged, tick};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
 use super::snapshots::fetch;
-use crate::core::{Event, LogOperation, Replicator};
+use crate::core::{LogOperation, ReplicatorCore, ReplicatorCoreEvent};
 
 const MANIFEST: FileName = FileName::named("erasure-manifest");
 
 /// A replicator whose second chunk was replaced by two passes.
-struct ErasedTwice {
-    rig: Rig,
+struct DoubleErasureFixture {
+    rig: ReplicatorFixture,
     log: Vec<LogOperation>,
     /// The chunk before each pass.
     backups: [Vec<u8>; 2],
 }
 
-fn erased_twice() -> ErasedTwice {
+fn erased_twice() -> DoubleErasureFixture {
     let mut log = events("order", 30);
     let mut rig = sealed(&log, 1);
     let backups = [12, 13].map(|index| {
@@ -30,11 +30,11 @@ fn erased_twice() -> ErasedTwice {
         pass(&mut rig);
         before
     });
-    ErasedTwice { rig, log, backups }
+    DoubleErasureFixture { rig, log, backups }
 }
 
 #[track_caller]
-fn assert_healed(rig: &mut Rig, log: &[LogOperation]) {
+fn assert_healed(rig: &mut ReplicatorFixture, log: &[LogOperation]) {
     tick(rig, 1);
     tick(rig, 1);
     assert_eq!(damaged(rig), None);
@@ -47,7 +47,7 @@ fn assert_healed(rig: &mut Rig, log: &[LogOperation]) {
 
 #[test]
 fn an_outdated_chunk_is_never_read_and_is_erased_again() {
-    let ErasedTwice {
+    let DoubleErasureFixture {
         mut rig,
         log,
         backups,
@@ -67,7 +67,7 @@ fn an_outdated_chunk_is_never_read_and_is_erased_again() {
 
         // Without a reader.
         put(&mut rig, chunk(11, 20), old);
-        rig.handle(Event::ListChunks);
+        rig.handle(ReplicatorCoreEvent::ListChunks);
         while rig.core.is_listing_chunks() {
             rig.disk_step();
         }
@@ -78,7 +78,7 @@ fn an_outdated_chunk_is_never_read_and_is_erased_again() {
 
 #[test]
 fn reads_wait_for_an_audit_if_the_manifest_is_missing_damaged_or_old() {
-    let ErasedTwice {
+    let DoubleErasureFixture {
         mut rig,
         mut log,
         backups,
@@ -86,9 +86,9 @@ fn reads_wait_for_an_audit_if_the_manifest_is_missing_damaged_or_old() {
     let old_manifest = backup(&rig, MANIFEST);
     erase(&mut rig, &mut log, 14);
     pass(&mut rig);
-    let faults: [&dyn Fn(&mut Rig); 3] = [
+    let faults: [&dyn Fn(&mut ReplicatorFixture); 3] = [
         &|rig| rig.disk.remove(MANIFEST),
-        &|rig| rot(rig, MANIFEST),
+        &|rig| corrupt(rig, MANIFEST),
         &|rig| put(rig, MANIFEST, &old_manifest),
     ];
     for fault in faults {
@@ -110,13 +110,13 @@ fn reads_wait_for_an_audit_if_the_manifest_is_missing_damaged_or_old() {
 
 #[test]
 fn an_audit_waits_for_a_damaged_erasure_and_for_space() {
-    let ErasedTwice {
+    let DoubleErasureFixture {
         mut rig,
         log,
         backups,
     } = erased_twice();
     let with_erasure = backup(&rig, chunk(31, 31));
-    rot(&mut rig, chunk(31, 31));
+    corrupt(&mut rig, chunk(31, 31));
     put(&mut rig, chunk(11, 20), &backups[0]);
     tick(&mut rig, 1);
     assert_eq!(rig.core.status().audit, AuditStatus::Blocked);
@@ -124,7 +124,7 @@ fn an_audit_waits_for_a_damaged_erasure_and_for_space() {
 
     put(&mut rig, chunk(31, 31), &with_erasure);
     rig.disk.limit_to(rig.disk.used_bytes());
-    rig.handle(Event::Scrub);
+    rig.handle(ReplicatorCoreEvent::Scrub);
     while rig.disk_step() {}
     assert!(rig.core.status().disk_full);
     rig.disk.limit_to(u64::MAX);
@@ -133,7 +133,7 @@ fn an_audit_waits_for_a_damaged_erasure_and_for_space() {
 
 #[test]
 fn a_chunk_that_returns_during_an_audit_obeys_at_once() {
-    let ErasedTwice {
+    let DoubleErasureFixture {
         mut rig,
         log,
         backups,
@@ -149,26 +149,28 @@ fn a_chunk_that_returns_during_an_audit_obeys_at_once() {
 
 #[test]
 fn a_chunk_of_another_directory_is_named() {
-    let ErasedTwice { mut rig, .. } = erased_twice();
+    let DoubleErasureFixture { mut rig, .. } = erased_twice();
     let stray = chunk(11, 17);
     put(
         &mut rig,
         stray,
         &backup(&sealed(&events("order", 20), 2), chunk(11, 20)),
     );
-    rig.handle(Event::ListChunks);
+    rig.handle(ReplicatorCoreEvent::ListChunks);
     rig.settle();
     assert_eq!(rig.core.status().audit, AuditStatus::StrayFile(stray));
-    let error = Replicator::open(rig.config.clone(), &mut rig.disk, &mut rig.random).unwrap_err();
+    let error = ReplicatorCore::open(rig.config.clone(), &mut rig.disk, &mut rig.random).unwrap_err();
     assert!(error.to_string().contains(&stray.to_string()), "{error}");
 }
 
 /// Begins a third pass, and interrupts it after each number of steps.
-fn at_each_step_of_a_pass(interrupt: fn(&mut ErasedTwice)) {
+fn at_each_step_of_a_pass(interrupt: fn(&mut DoubleErasureFixture)) {
     for steps in 0.. {
         let mut erased = erased_twice();
         erase(&mut erased.rig, &mut erased.log, 14);
-        erased.rig.handle(Event::EraseNow(OperationIndex(33)));
+        erased
+            .rig
+            .handle(ReplicatorCoreEvent::EraseNow(OperationIndex(33)));
         let is_running = (0..steps).all(|_| erased.rig.disk_step() || erased.rig.wake_step());
         interrupt(&mut erased);
         assert_healed(&mut erased.rig, &erased.log);

@@ -15,14 +15,14 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{CommittedParkedSet, NotExecutedReason};
 use raftlog_storage::FileName;
 
-use super::rig::{NODE, Rig, follows_at, log};
+use super::rig::{NODE, ReplicatorFixture, follows_at, log};
 use crate::core::{
-    Config, Effect, Event, LeadershipUpdate, LogOperation, Replicator, ReplicatorStartAction,
-    ReplicatorStreamId, StateSnapshot, ToReplicator,
+    LeadershipUpdate, LogOperation, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
+    ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot, ToReplicator,
 };
 
-fn config(execute_on: ExecuteOn) -> Config {
-    Config {
+fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
+    ReplicatorCoreConfig {
         log: LogConfig {
             cache_bytes: 0,
             write_bytes: 100,
@@ -35,20 +35,20 @@ fn config(execute_on: ExecuteOn) -> Config {
             parks: true,
             ..ExecutionConfig::new(NODE)
         },
-        ..Config::new(NODE)
+        ..ReplicatorCoreConfig::new(NODE)
     }
 }
 
 /// A replicator with these committed operations. Nothing is on disk or executed yet.
-fn fed(config: Config, operations: &[LogOperation]) -> (Rig, ReplicatorStreamId) {
-    let mut rig = Rig::with(config, 1);
-    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-    rig.feed(stream, operations, operations.len() as u64);
-    (rig, stream)
+fn fed(config: ReplicatorCoreConfig, operations: &[LogOperation]) -> (ReplicatorFixture, ReplicatorStreamId) {
+    let mut fixture = ReplicatorFixture::with(config, 1);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+    fixture.feed(stream, operations, operations.len() as u64);
+    (fixture, stream)
 }
 
-fn report(rig: &mut Rig, changes: impl IntoIterator<Item = Change>) {
-    rig.handle(Event::Executor(ExecutorEvent::Report(Report {
+fn report(fixture: &mut ReplicatorFixture, changes: impl IntoIterator<Item = Change>) {
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(Report {
         changes: changes.into_iter().collect(),
         ..Report::default()
     })));
@@ -62,24 +62,32 @@ fn parked(operation: &LogOperation) -> Change {
 }
 
 /// The copies of all parked operations.
-fn copies(rig: &mut Rig) -> Vec<LogOperation> {
-    let listed = rig
+fn copies(fixture: &mut ReplicatorFixture) -> Vec<LogOperation> {
+    let listed = fixture
         .core
         .parking()
         .parked(&Selection::All, OperationIndex(0), usize::MAX);
-    rig.handle(Event::Executor(ExecutorEvent::LoadParked(
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(
         listed.iter().map(|listed| listed.entry.index).collect(),
     )));
-    while rig.disk_step() {}
-    let loaded = rig.take_others().into_iter().find_map(|effect| match effect {
-        Effect::Executor(Order::Loaded(operations)) => Some(operations),
-        _ => None,
-    });
+    while fixture.disk_step() {}
+    let loaded = fixture
+        .take_other_effects()
+        .into_iter()
+        .find_map(|effect| match effect {
+            ReplicatorCoreEffect::Executor(Order::Loaded(operations)) => Some(operations),
+            _ => None,
+        });
     loaded.expect("the load is answered")
 }
 
 /// The node passes on a mark, and the indexes that are parked by then; `None` below feature level 3.
-fn mark(rig: &mut Rig, stream: ReplicatorStreamId, leading: (Option<u64>, u64), parked: Option<&[u64]>) {
+fn mark(
+    fixture: &mut ReplicatorFixture,
+    stream: ReplicatorStreamId,
+    leading: (Option<u64>, u64),
+    parked: Option<&[u64]>,
+) {
     let set = parked.map(|indexes| {
         let mut set = ParkedSet::default();
         for &index in indexes {
@@ -91,11 +99,11 @@ fn mark(rig: &mut Rig, stream: ReplicatorStreamId, leading: (Option<u64>, u64), 
         set,
         ..CommittedParkedSet::default()
     };
-    announce(rig, stream, leading, parking);
+    announce(fixture, stream, leading, parking);
 }
 
 fn announce(
-    rig: &mut Rig,
+    fixture: &mut ReplicatorFixture,
     stream: ReplicatorStreamId,
     (leads, mark): (Option<u64>, u64),
     parking: CommittedParkedSet,
@@ -105,12 +113,12 @@ fn announce(
         execute_after: OperationIndex(mark),
     };
     for message in [ToReplicator::Parking(parking), ToReplicator::Leading(leading)] {
-        rig.handle(Event::Received { stream, message });
+        fixture.handle(ReplicatorCoreEvent::Received { stream, message });
     }
 }
 
-fn copy_bytes(rig: &Rig) -> usize {
-    let files = ["parked-a", "parked-b"].map(|name| rig.disk.content(FileName::named(name)));
+fn copy_bytes(fixture: &ReplicatorFixture) -> usize {
+    let files = ["parked-a", "parked-b"].map(|name| fixture.disk.content(FileName::named(name)));
     files.into_iter().flatten().map(<[u8]>::len).sum()
 }
 
@@ -118,24 +126,24 @@ fn copy_bytes(rig: &Rig) -> usize {
 fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
     let operations = log(&[1; 12]);
     for steps in 0.. {
-        let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
-        report(&mut rig, operations.iter().map(parked));
-        rig.execute_step();
+        let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+        report(&mut fixture, operations.iter().map(parked));
+        fixture.execute_step();
         let mut has_released = false;
         let is_complete = (0..steps).any(|_| {
-            if rig.disk_step() || rig.wake_step() {
+            if fixture.disk_step() || fixture.wake_step() {
                 return false;
             }
             // This makes it rewrite the file.
             report(
-                &mut rig,
+                &mut fixture,
                 (2..12).map(|index| Change::Executed(OperationIndex(index))),
             );
             std::mem::replace(&mut has_released, true)
         });
-        rig.restart_after_power_failure();
-        let found = copies(&mut rig);
-        if rig.core.progress().executed_index > OperationIndex(0) {
+        fixture.restart_after_power_failure();
+        let found = copies(&mut fixture);
+        if fixture.core.progress().executed_index > OperationIndex(0) {
             let rest = [operations[0].clone(), operations[11].clone()];
             assert!(
                 found == operations || has_released && found == rest,
@@ -144,7 +152,7 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
         }
         if is_complete {
             assert_eq!(found.len(), 2);
-            assert!(copy_bytes(&rig) < 200, "{} bytes", copy_bytes(&rig));
+            assert!(copy_bytes(&fixture) < 200, "{} bytes", copy_bytes(&fixture));
             break;
         }
     }
@@ -154,7 +162,7 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
 #[test]
 fn the_counts_do_not_wait_for_the_save() {
     let operations = log(&[1; 4]);
-    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
     let becomes = |index, state| Change::Status {
         index: OperationIndex(index),
         status: ParkedStatus {
@@ -174,49 +182,49 @@ fn the_counts_do_not_wait_for_the_save() {
         (Change::Executed(OperationIndex(1)), (1, 0, 2)),
         (Change::Executed(OperationIndex(2)), (0, 0, 0)),
     ] {
-        report(&mut rig, [change]);
-        let (counts, _) = rig.core.parking().status();
+        report(&mut fixture, [change]);
+        let (counts, _) = fixture.core.parking().status();
         assert_eq!((counts.operations, counts.given_up, counts.first.0), expected);
-        rig.settle();
-        assert_eq!(rig.core.parking().status().0, counts, "after the save");
+        fixture.settle();
+        assert_eq!(fixture.core.parking().status().0, counts, "after the save");
     }
 }
 
 #[test]
 fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
     let operations = log(&[1; 2]);
-    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
-    while rig.disk_step() || rig.wake_step() {}
-    rig.disk.limit_to(rig.disk.used_bytes());
+    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    while fixture.disk_step() || fixture.wake_step() {}
+    fixture.disk.limit_to(fixture.disk.used_bytes());
     let id = CommandId(7);
-    rig.handle(Event::Executor(ExecutorEvent::Command(
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
         id,
         Command::Retry(Selection::All),
     )));
-    rig.handle(Event::Executor(ExecutorEvent::Report(Report {
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(Report {
         changes: vec![parked(&operations[0])],
         answers: vec![(id, Ok(1))],
         ..Report::default()
     })));
-    rig.execute_step();
+    fixture.execute_step();
     for _ in 0..3 {
-        rig.wake_step();
-        while rig.disk_step() {}
+        fixture.wake_step();
+        while fixture.disk_step() {}
     }
-    assert_eq!(rig.progress.durable_executed_index, OperationIndex(0));
-    assert_eq!(rig.core.parking().status().1, Some(Obstacle::DiskFull));
+    assert_eq!(fixture.progress.durable_executed_index, OperationIndex(0));
+    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::DiskFull));
     assert!(matches!(
-        rig.take_others().last(),
-        Some(Effect::Executor(Order::MayPark(false)))
+        fixture.take_other_effects().last(),
+        Some(ReplicatorCoreEffect::Executor(Order::MayPark(false)))
     ));
-    rig.disk.limit_to(64 << 20);
-    rig.settle();
-    assert_eq!(rig.progress.durable_executed_index, OperationIndex(2));
+    fixture.disk.limit_to(64 << 20);
+    fixture.settle();
+    assert_eq!(fixture.progress.durable_executed_index, OperationIndex(2));
     assert!(matches!(
-        rig.take_others()[..],
+        fixture.take_other_effects()[..],
         [
-            Effect::Executor(Order::MayPark(true)),
-            Effect::Executor(Order::Answer(CommandId(7), Ok(1)))
+            ReplicatorCoreEffect::Executor(Order::MayPark(true)),
+            ReplicatorCoreEffect::Executor(Order::Answer(CommandId(7), Ok(1)))
         ]
     ));
 }
@@ -224,20 +232,20 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
 #[test]
 fn a_corrupt_or_missing_copy_is_refused_at_the_start() {
     let operations = log(&[1]);
-    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
-    report(&mut rig, operations.iter().map(parked));
-    rig.settle();
+    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    report(&mut fixture, operations.iter().map(parked));
+    fixture.settle();
     let file = FileName::named("parked-a");
-    assert!(rig.disk.rot(file, 30));
+    assert!(fixture.disk.rot(file, 30));
     for problem in ["checksum", "missing"] {
-        let error = Replicator::open(rig.config.clone(), &mut rig.disk, &mut rig.random)
+        let error = ReplicatorCore::open(fixture.config.clone(), &mut fixture.disk, &mut fixture.random)
             .unwrap_err()
             .to_string();
         assert!(
             error.contains("parked-a is corrupt") && error.contains(problem),
             "{error}"
         );
-        rig.disk.remove(file);
+        fixture.disk.remove(file);
     }
 }
 
@@ -254,8 +262,8 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     );
     follower.settle();
     let message = ToReplicator::TakeSnapshot { id: 1 };
-    follower.handle(Event::Received { stream, message });
-    let Some(Effect::Snapshot(_, snapshot)) = follower.take_others().pop() else {
+    follower.handle(ReplicatorCoreEvent::Received { stream, message });
+    let Some(ReplicatorCoreEffect::Snapshot(_, snapshot)) = follower.take_other_effects().pop() else {
         panic!("there is a snapshot");
     };
     let SnapshotState::Parked { head, file, .. } = snapshot.state else {
@@ -264,39 +272,45 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     let state = Bytes::from([&head[..], follower.disk.content(file).unwrap()].concat());
 
     for length in [state.len() - 1, state.len()] {
-        let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
+        let mut fixture = ReplicatorFixture::with(config(ExecuteOn::Leader), 2);
         let position = snapshot.position;
         let size = length as u64;
-        let stream = rig.started(
+        let stream = fixture.started(
             ReplicatorStartAction::Restore(StateSnapshot { position, size }),
             4,
         );
         for offset in 0..length {
-            assert!(rig.core.takes_feed());
+            assert!(fixture.core.accepts_feed());
             let data = state.slice(offset..=offset);
             let offset = offset as u64;
-            rig.handle(Event::Received {
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::Restore { offset, data },
             });
-            rig.settle();
+            fixture.settle();
         }
         if length < state.len() {
-            assert!(matches!(rig.take_others().pop(), Some(Effect::Close(..))));
-            assert_eq!(copy_bytes(&rig), 0);
+            assert!(matches!(
+                fixture.take_other_effects().pop(),
+                Some(ReplicatorCoreEffect::Close(..))
+            ));
+            assert_eq!(copy_bytes(&fixture), 0);
             continue;
         }
-        rig.restart_after_power_failure();
-        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
+        fixture.restart_after_power_failure();
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(5)), 4);
         // The node has not reached the entry that parks them.
-        mark(&mut rig, stream, (None, 1), Some(&[]));
-        rig.feed(stream, &operations[4..], 5);
-        rig.settle();
-        mark(&mut rig, stream, (Some(2), 4), Some(&[2, 5]));
-        rig.settle();
-        assert_eq!(copies(&mut rig), [operations[1].clone(), operations[4].clone()]);
+        mark(&mut fixture, stream, (None, 1), Some(&[]));
+        fixture.feed(stream, &operations[4..], 5);
+        fixture.settle();
+        mark(&mut fixture, stream, (Some(2), 4), Some(&[2, 5]));
+        fixture.settle();
         assert_eq!(
-            [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
+            copies(&mut fixture),
+            [operations[1].clone(), operations[4].clone()]
+        );
+        assert_eq!(
+            [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
             [None, Some(NotExecutedReason::Parked)]
         );
     }
@@ -304,82 +318,85 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
 
 #[test]
 fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
-    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
-    mark(&mut rig, stream, (Some(1), 1), None);
-    rig.settle();
-    let refuses = |effect: &Effect| matches!(effect, Effect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
-    assert!(rig.take_others().iter().any(refuses));
-    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FeatureLevel));
+    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut fixture, stream, (Some(1), 1), None);
+    fixture.settle();
+    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
+    assert!(fixture.take_other_effects().iter().any(rejects));
+    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FeatureLevel));
     assert_eq!(
-        [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
+        [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
         [Some(NotExecutedReason::Unknown), None]
     );
-    assert_eq!(rig.disk.content(FileName::named("parked")), None);
-    mark(&mut rig, stream, (Some(1), 3), Some(&[]));
+    assert_eq!(fixture.disk.content(FileName::named("parked")), None);
+    mark(&mut fixture, stream, (Some(1), 3), Some(&[]));
     assert!(matches!(
-        rig.take_others()[..],
-        [Effect::Executor(Order::MayPark(true))]
+        fixture.take_other_effects()[..],
+        [ReplicatorCoreEffect::Executor(Order::MayPark(true))]
     ));
 }
 
 #[test]
 fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     let old = log(&[1, 2]);
-    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
-    rig.feed(stream, &[follows_at(old[0].position(), 10, "timed")], 1);
-    rig.settle();
-    rig.restart_after_kill();
+    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
+    fixture.feed(stream, &[follows_at(old[0].position(), 10, "timed")], 1);
+    fixture.settle();
+    fixture.restart_after_kill();
 
     // The next leader has not raised the level. Its marks would pass a parked operation, and no other member would know of it.
-    let stream = rig.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
-    rig.feed(stream, &old[1..], 2);
-    mark(&mut rig, stream, (Some(2), 1), None);
-    rig.settle();
-    let refuses = |effect: &Effect| matches!(effect, Effect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
-    assert!(rig.take_others().iter().any(refuses));
-    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FeatureLevel));
+    let stream = fixture.started(ReplicatorStartAction::TruncateTo(OperationIndex(1)), 1);
+    fixture.feed(stream, &old[1..], 2);
+    mark(&mut fixture, stream, (Some(2), 1), None);
+    fixture.settle();
+    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
+    assert!(fixture.take_other_effects().iter().any(rejects));
+    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FeatureLevel));
 }
 
 #[test]
 fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
-    let config = Config {
+    let config = ReplicatorCoreConfig {
         execution: ExecutionConfig {
             parks: false,
             ..config(ExecuteOn::Leader).execution
         },
         ..config(ExecuteOn::Leader)
     };
-    let (mut rig, stream) = fed(config, &log(&[1; 3]));
-    mark(&mut rig, stream, (Some(1), 2), Some(&[1]));
-    rig.settle();
-    assert_eq!((rig.progress.leading_term, rig.printed.len()), (None, 0));
-    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FlagMissing));
-    assert!(copy_bytes(&rig) > 0);
+    let (mut fixture, stream) = fed(config, &log(&[1; 3]));
+    mark(&mut fixture, stream, (Some(1), 2), Some(&[1]));
+    fixture.settle();
+    assert_eq!(
+        (fixture.progress.leading_term, fixture.executed_indexes.len()),
+        (None, 0)
+    );
+    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FlagMissing));
+    assert!(copy_bytes(&fixture) > 0);
 }
 
 #[test]
 fn a_load_is_answered_although_its_operation_is_dropped_before_it_has_a_copy() {
     let operations = log(&[1; 2]);
-    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
     // A save of the first operation keeps the store busy.
-    report(&mut rig, [parked(&operations[0])]);
-    rig.handle(Event::Executor(ExecutorEvent::Command(
+    report(&mut fixture, [parked(&operations[0])]);
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
         CommandId(1),
         Command::Retry(Selection::All),
     )));
-    report(&mut rig, [parked(&operations[1])]);
-    rig.handle(Event::Executor(ExecutorEvent::LoadParked(vec![OperationIndex(
-        2,
-    )])));
-    report(&mut rig, [Change::Dropped(OperationIndex(2))]);
-    rig.settle();
-    let is_answer = |effect: &Effect| matches!(effect, Effect::Executor(Order::Loaded(operations)) if operations.is_empty());
-    assert!(rig.take_others().iter().any(is_answer));
+    report(&mut fixture, [parked(&operations[1])]);
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(vec![
+        OperationIndex(2),
+    ])));
+    report(&mut fixture, [Change::Dropped(OperationIndex(2))]);
+    fixture.settle();
+    let is_response = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::Loaded(operations)) if operations.is_empty());
+    assert!(fixture.take_other_effects().iter().any(is_response));
 }
 
 #[test]
 fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_start() {
-    let config = Config {
+    let config = ReplicatorCoreConfig {
         execution: ExecutionConfig {
             parks: false,
             ..config(ExecuteOn::EveryNode).execution
@@ -390,17 +407,17 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
         (vec![], NotExecutedReason::Unknown),
         (vec![1], NotExecutedReason::Skipped),
     ] {
-        let (mut rig, _) = fed(config.clone(), &log(&[1; 2]));
+        let (mut fixture, _) = fed(config.clone(), &log(&[1; 2]));
         report(
-            &mut rig,
+            &mut fixture,
             skips.into_iter().map(OperationIndex).map(Change::Skipped),
         );
-        rig.settle();
-        assert_eq!(rig.core.parking().cause(OperationIndex(2)), None);
-        rig.restart_after_kill();
-        rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
+        fixture.settle();
+        assert_eq!(fixture.core.parking().cause(OperationIndex(2)), None);
+        fixture.restart_after_kill();
+        fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(3)), 2);
         assert_eq!(
-            [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
+            [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
             [Some(first), Some(NotExecutedReason::Unknown)]
         );
     }
@@ -410,61 +427,62 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
 fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     let mut operations = log(&[1; 2]);
     operations.push(follows_at(operations[1].position(), 10, "timed"));
-    let causes = |rig: &Rig| [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index)));
-    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &operations);
-    mark(&mut rig, stream, (None, 1), None);
-    rig.settle();
-    rig.restart_after_kill();
+    let causes =
+        |fixture: &ReplicatorFixture| [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index)));
+    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &operations);
+    mark(&mut fixture, stream, (None, 1), None);
+    fixture.settle();
+    fixture.restart_after_kill();
     assert_eq!(
-        rig.core.parking().cause(OperationIndex(1)),
+        fixture.core.parking().cause(OperationIndex(1)),
         Some(NotExecutedReason::Unknown)
     );
 
     // The node replays a mark from below level 3.
-    let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(4)), 3);
-    mark(&mut rig, stream, (None, 2), None);
-    rig.settle();
-    assert_eq!(causes(&rig), [Some(NotExecutedReason::Unknown); 2]);
+    let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(4)), 3);
+    mark(&mut fixture, stream, (None, 2), None);
+    fixture.settle();
+    assert_eq!(causes(&fixture), [Some(NotExecutedReason::Unknown); 2]);
 
     // The committed set tells what is known.
-    mark(&mut rig, stream, (None, 3), Some(&[]));
-    rig.settle();
-    assert_eq!(causes(&rig), [None; 2]);
+    mark(&mut fixture, stream, (None, 3), Some(&[]));
+    fixture.settle();
+    assert_eq!(causes(&fixture), [None; 2]);
 
     // It has no states, so the disk does not tell.
-    rig.restart_after_kill();
-    assert_eq!(rig.disk.content(FileName::named("parked")), None);
+    fixture.restart_after_kill();
+    assert_eq!(fixture.disk.content(FileName::named("parked")), None);
     assert_eq!(
-        rig.core.parking().cause(OperationIndex(3)),
+        fixture.core.parking().cause(OperationIndex(3)),
         Some(NotExecutedReason::Unknown)
     );
 }
 
 #[test]
 fn drops_and_skips_are_shown_only_once_they_are_committed() {
-    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
-    mark(&mut rig, stream, (Some(1), 1), Some(&[1]));
-    rig.settle();
+    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut fixture, stream, (Some(1), 1), Some(&[1]));
+    fixture.settle();
     let dropped = OperationIndex(1);
     let skipped = OperationIndex(2);
-    let shown = |rig: &Rig| {
-        let listed = rig
+    let shown = |fixture: &ReplicatorFixture| {
+        let listed = fixture
             .core
             .parking()
             .parked(&Selection::All, OperationIndex(0), 9)
             .len();
-        let counted = rig.core.parking().status().0.operations;
+        let counted = fixture.core.parking().status().0.operations;
         (
             listed,
             counted,
-            rig.core.parking().cause(dropped),
-            rig.core.parking().cause(skipped),
+            fixture.core.parking().cause(dropped),
+            fixture.core.parking().cause(skipped),
         )
     };
-    report(&mut rig, [Change::Dropped(dropped), Change::Skipped(skipped)]);
-    rig.settle();
+    report(&mut fixture, [Change::Dropped(dropped), Change::Skipped(skipped)]);
+    fixture.settle();
     assert_eq!(
-        shown(&rig),
+        shown(&fixture),
         (
             1,
             1,
@@ -472,9 +490,9 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
             Some(NotExecutedReason::Unknown)
         )
     );
-    assert!(rig.core.parking().is_undecided(skipped));
+    assert!(fixture.core.parking().is_undecided(skipped));
 
-    let Some(Effect::Parking(_, report)) = rig.take_others().pop() else {
+    let Some(ReplicatorCoreEffect::Parking(_, report)) = fixture.take_other_effects().pop() else {
         panic!("the node gets the set");
     };
     let committed = CommittedParkedSet {
@@ -482,9 +500,9 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
         epoch: report.epoch,
         confirmed: report.version,
     };
-    announce(&mut rig, stream, (Some(1), 1), committed);
+    announce(&mut fixture, stream, (Some(1), 1), committed);
     assert_eq!(
-        shown(&rig),
+        shown(&fixture),
         (
             0,
             0,
@@ -493,34 +511,34 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
         )
     );
     assert!(
-        matches!(&rig.take_others()[..], [Effect::Executor(Order::Decided(decided))] if decided.len() == 2)
+        matches!(&fixture.take_other_effects()[..], [ReplicatorCoreEffect::Executor(Order::Decided(decided))] if decided.len() == 2)
     );
 }
 
 #[test]
 fn the_set_is_current_only_once_the_node_has_said_that_it_leads() {
-    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
-    mark(&mut rig, stream, (None, 1), Some(&[1]));
-    rig.settle();
+    let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut fixture, stream, (None, 1), Some(&[1]));
+    fixture.settle();
     let first = OperationIndex(1);
-    assert!(!rig.core.parking().is_current() && rig.core.parking().may_be_outdated(first));
-    mark(&mut rig, stream, (Some(2), 2), Some(&[1, 2]));
+    assert!(!fixture.core.parking().is_current() && fixture.core.parking().may_be_outdated(first));
+    mark(&mut fixture, stream, (Some(2), 2), Some(&[1, 2]));
     assert!(
-        !rig.core.parking().is_current(),
+        !fixture.core.parking().is_current(),
         "the subject of operation 2 is not read yet"
     );
-    rig.settle();
-    assert!(rig.core.parking().is_current() && !rig.core.parking().may_be_outdated(first));
+    fixture.settle();
+    assert!(fixture.core.parking().is_current() && !fixture.core.parking().may_be_outdated(first));
 }
 
 #[test]
 fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
     let operations = log(&[1]);
-    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
-    report(&mut rig, operations.iter().map(parked));
-    rig.settle();
-    let failure = |rig: &Rig| {
-        let status = rig
+    let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    report(&mut fixture, operations.iter().map(parked));
+    fixture.settle();
+    let failure = |fixture: &ReplicatorFixture| {
+        let status = fixture
             .core
             .parking()
             .parked(&Selection::All, OperationIndex(0), 1)
@@ -536,15 +554,15 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
             error: error.to_owned(),
         };
         let index = OperationIndex(1);
-        report(&mut rig, [Change::Status { index, status }]);
-        rig.settle();
-        rig.restart_after_power_failure();
-        assert_eq!(failure(&rig), (attempts, error.to_owned()));
+        report(&mut fixture, [Change::Status { index, status }]);
+        fixture.settle();
+        fixture.restart_after_power_failure();
+        assert_eq!(failure(&fixture), (attempts, error.to_owned()));
     }
     let file = FileName::named("parked-errors");
-    assert!(rig.disk.rot(file, 20));
-    rig.restart_after_kill();
-    assert_eq!(failure(&rig), (0, String::new()));
-    rig.settle();
-    assert_eq!(rig.disk.content(file), None);
+    assert!(fixture.disk.rot(file, 20));
+    fixture.restart_after_kill();
+    assert_eq!(failure(&fixture), (0, String::new()));
+    fixture.settle();
+    assert_eq!(fixture.disk.content(file), None);
 }

@@ -9,10 +9,12 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileDisk, FileName, Op, Outcome, quarantine};
 
-use super::rig::{NODE, Rig, cluster, follows_at, member};
+use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, kept, sealed};
 use super::snapshots::fetch;
-use crate::core::{Effect, Event, LogOperation, Parent, ReplicatorStartAction, ToReplicator};
+use crate::core::{
+    LogOperation, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
+};
 
 fn fork_at(operation: &LogOperation) -> Fork {
     Fork {
@@ -30,29 +32,29 @@ fn empty_disk() -> MemoryDisk {
     MemoryDisk::new(64 << 20)
 }
 
-fn continue_after(rig: &mut Rig, fork: Fork) -> Kept {
-    let mut old = std::mem::replace(&mut rig.disk, empty_disk());
+fn continue_after(fixture: &mut ReplicatorFixture, fork: Fork) -> Kept {
+    let mut old = std::mem::replace(&mut fixture.disk, empty_disk());
     let fsyncs = old.fsyncs();
-    let kept = keep(&mut old, &mut rig.disk, fork).unwrap();
+    let kept = keep(&mut old, &mut fixture.disk, fork).unwrap();
     assert_eq!(old.fsyncs(), fsyncs, "the old directory is unchanged");
-    rig.restart_after_power_failure();
-    rig.settle();
+    fixture.restart_after_power_failure();
+    fixture.settle();
     kept
 }
 
 #[test]
 fn only_a_sealed_history_is_kept_and_never_after_an_erasure() {
     let log = events("order", 15);
-    let asked = |mut rig: Rig, recovered: ClusterId| {
+    let asked = |mut fixture: ReplicatorFixture, recovered: ClusterId| {
         let parent = Parent {
             cluster: cluster(1),
             operation_index: log[13].index,
             running_hash: log[13].running_hash,
         };
-        rig.restart_after_kill();
-        rig.opened_with(recovered, member(12), NODE, Some(parent));
-        match rig.others.pop() {
-            Some(Effect::Quarantine { fork, .. }) => fork,
+        fixture.restart_after_kill();
+        fixture.opened_with(recovered, member(12), NODE, Some(parent));
+        match fixture.other_effects.pop() {
+            Some(ReplicatorCoreEffect::Quarantine { fork, .. }) => fork,
             other => panic!("{other:?}"),
         }
     };
@@ -61,49 +63,49 @@ fn only_a_sealed_history_is_kept_and_never_after_an_erasure() {
         asked(sealed(&log, 1), id_after_erasure(cluster(1), cluster(2))),
         None
     );
-    assert_eq!(asked(Rig::holding(&log, 15).0, cluster(2)), None);
+    assert_eq!(asked(ReplicatorFixture::holding(&log, 15).0, cluster(2)), None);
 }
 
 #[test]
 fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
     for shared in [1, 10, 17, 30, 34] {
         let mut log = events("order", 35);
-        let mut rig = sealed(&log, 1);
-        rig.printed.clear();
+        let mut fixture = sealed(&log, 1);
+        fixture.executed_indexes.clear();
         log.truncate(shared);
         let last = log[shared - 1].position();
         assert_eq!(
-            continue_after(&mut rig, fork_at(&log[shared - 1])),
+            continue_after(&mut fixture, fork_at(&log[shared - 1])),
             Kept::Through(last.index)
         );
-        assert_eq!(kept(&rig).kept_through, last.index);
-        assert_eq!(rig.core.status().attributes_from, OperationIndex(1));
+        assert_eq!(kept(&fixture).kept_through, last.index);
+        assert_eq!(fixture.core.status().attributes_from, OperationIndex(1));
 
-        let stream = rig.opened_by(cluster(2), member(12), NODE);
+        let stream = fixture.opened_by(cluster(2), member(12), NODE);
         let message = ToReplicator::Start {
             action: ReplicatorStartAction::TruncateTo(last.index),
             commit: last.index,
             attributes_from: OperationIndex(1),
             snapshot_follows: false,
         };
-        rig.handle(Event::Received { stream, message });
+        fixture.handle(ReplicatorCoreEvent::Received { stream, message });
         log.push(follows_at(last, 99, "after the recovery"));
-        rig.feed(stream, &log[shared..], last.index.0 + 1);
-        rig.settle();
-        rig.restart_after_power_failure();
-        assert_readable(&mut rig, &log);
-        assert_eq!(rig.printed, [last.index.0 + 1]);
+        fixture.feed(stream, &log[shared..], last.index.0 + 1);
+        fixture.settle();
+        fixture.restart_after_power_failure();
+        assert_readable(&mut fixture, &log);
+        assert_eq!(fixture.executed_indexes, [last.index.0 + 1]);
     }
 }
 
 #[test]
 fn nothing_is_kept_of_another_history() {
-    let mut rig = sealed(&events("order", 25), 1);
+    let mut fixture = sealed(&events("order", 25), 1);
     assert_eq!(
-        continue_after(&mut rig, fork_at(&events("other", 25)[21])),
+        continue_after(&mut fixture, fork_at(&events("other", 25)[21])),
         Kept::Nothing
     );
-    assert_eq!(rig.core.cluster(), None);
+    assert_eq!(fixture.core.cluster(), None);
 }
 
 #[test]
@@ -112,48 +114,48 @@ fn history_that_cannot_be_compared_stays_with_the_old_cluster() {
     let unwritten = sealed(&log[..20], 1);
     let mut damaged = sealed(&log, 1);
     damaged.disk.cut(chunk(21, 30), 50);
-    for mut rig in [unwritten, damaged] {
+    for mut fixture in [unwritten, damaged] {
         assert_eq!(
-            continue_after(&mut rig, fork_at(&log[24])),
+            continue_after(&mut fixture, fork_at(&log[24])),
             Kept::Through(log[19].index)
         );
-        assert_eq!(rig.core.cluster(), Some(cluster(1)));
-        assert_readable(&mut rig, &log[..20]);
+        assert_eq!(fixture.core.cluster(), Some(cluster(1)));
+        assert_readable(&mut fixture, &log[..20]);
     }
 }
 
 #[test]
 fn damaged_chunks_do_not_cost_the_others() {
     let log = events("order", 45);
-    let mut rig = sealed(&log, 1);
-    rig.disk.remove(chunk(1, 10));
-    rig.disk.rot(chunk(21, 30), 20);
+    let mut fixture = sealed(&log, 1);
+    fixture.disk.remove(chunk(1, 10));
+    fixture.disk.rot(chunk(21, 30), 20);
     assert_eq!(
-        continue_after(&mut rig, fork_at(&log[34])),
+        continue_after(&mut fixture, fork_at(&log[34])),
         Kept::Through(log[34].index)
     );
-    assert_readable(&mut rig, &log[10..20]);
-    assert_readable(&mut rig, &log[30..35]);
-    assert!(fetch(&mut rig, 5).is_err());
-    assert!(fetch(&mut rig, 25).is_err());
+    assert_readable(&mut fixture, &log[10..20]);
+    assert_readable(&mut fixture, &log[30..35]);
+    assert!(fetch(&mut fixture, 5).is_err());
+    assert!(fetch(&mut fixture, 25).is_err());
 }
 
 #[test]
 fn history_without_an_identity_file_is_not_taken_for_an_empty_directory() {
     assert!(OfflineHistory::open(&mut empty_disk()).unwrap().is_none());
-    let mut rig = sealed(&events("order", 15), 1);
-    rig.disk.remove(FileName::named("identity"));
-    assert!(OfflineHistory::open(&mut rig.disk).is_err());
+    let mut fixture = sealed(&events("order", 15), 1);
+    fixture.disk.remove(FileName::named("identity"));
+    assert!(OfflineHistory::open(&mut fixture.disk).is_err());
 }
 
 /// A disk whose process dies during a change.
-struct Dying<'a> {
+struct CrashMidWriteDisk<'a> {
     disk: &'a mut MemoryDisk,
     changes_left: usize,
     in_flight: Vec<Op>,
 }
 
-impl Disk for Dying<'_> {
+impl Disk for CrashMidWriteDisk<'_> {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         if !matches!(op, Op::Read { .. } | Op::List | Op::Volume) {
             if self.changes_left == 0 {
@@ -173,30 +175,30 @@ impl Disk for Dying<'_> {
 fn no_crash_loses_shared_history() {
     let log = events("order", 35);
     let fork = fork_at(&log[24]);
-    let mut rig = sealed(&log, 1);
-    let mut old = rig.disk.clone();
+    let mut fixture = sealed(&log, 1);
+    let mut old = fixture.disk.clone();
     for round in 0..4 {
         for changes_left in 0.. {
-            rig.disk = empty_disk();
-            let mut dying = Dying {
-                disk: &mut rig.disk,
+            fixture.disk = empty_disk();
+            let mut dying = CrashMidWriteDisk {
+                disk: &mut fixture.disk,
                 changes_left,
                 in_flight: Vec::new(),
             };
             if keep(&mut old, &mut dying, fork).is_ok() {
-                assert_eq!(keep(&mut old, &mut rig.disk, fork).unwrap(), Kept::Already);
+                assert_eq!(keep(&mut old, &mut fixture.disk, fork).unwrap(), Kept::Already);
                 break;
             }
             if round == 0 {
-                dying.disk.kill(&dying.in_flight, &mut rig.random);
+                dying.disk.kill(&dying.in_flight, &mut fixture.random);
             } else {
-                dying.disk.power_failure(&dying.in_flight, &mut rig.random);
+                dying.disk.power_failure(&dying.in_flight, &mut fixture.random);
             }
-            keep(&mut old, &mut rig.disk, fork).unwrap();
-            rig.restart_after_kill();
-            rig.settle();
-            assert_eq!(kept(&rig).kept_through, fork.index);
-            assert_readable(&mut rig, &log[..25]);
+            keep(&mut old, &mut fixture.disk, fork).unwrap();
+            fixture.restart_after_kill();
+            fixture.settle();
+            assert_eq!(kept(&fixture).kept_through, fork.index);
+            assert_readable(&mut fixture, &log[..25]);
         }
     }
 }
@@ -204,14 +206,18 @@ fn no_crash_loses_shared_history() {
 #[test]
 fn start_completes_an_interrupted_fork_and_links_the_chunks() {
     let log = events("order", 35);
-    let rig = sealed(&log, 1);
+    let fixture = sealed(&log, 1);
     let first = chunk(1, 10).to_string();
     for steps_done in 0..4 {
         let temporary = tempfile::tempdir().unwrap();
         let directory = temporary.path();
         let aside = directory.join(format!("removed-{}", cluster(1)));
-        for file in rig.disk.names() {
-            fs::write(directory.join(file.to_string()), rig.disk.content(file).unwrap()).unwrap();
+        for file in fixture.disk.names() {
+            fs::write(
+                directory.join(file.to_string()),
+                fixture.disk.content(file).unwrap(),
+            )
+            .unwrap();
         }
         fork::record(directory, cluster(1), fork_at(&log[24])).unwrap();
         if steps_done >= 1 {

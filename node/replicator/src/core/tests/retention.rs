@@ -5,33 +5,35 @@ use std::time::Duration;
 use raftlog_history::{FetchError, LogConfig, Retention};
 use raftlog_raft::ids::OperationIndex;
 
-use super::rig::{NODE, Rig, follows, log};
+use super::rig::{NODE, ReplicatorFixture, follows, log};
 use super::snapshots::{fetch, filled, long_log};
-use crate::core::{Config, Event, OperationPosition, ReplicatorStartAction, ToReplicator};
+use crate::core::{
+    OperationPosition, ReplicatorCoreConfig, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
+};
 
 /// Number of operations that fit into a segment.
 const PER_SEGMENT: u64 = 34;
 const AGE: Duration = Duration::from_secs(32);
 
-fn config(retention: Retention) -> Config {
-    Config {
+fn config(retention: Retention) -> ReplicatorCoreConfig {
+    ReplicatorCoreConfig {
         log: LogConfig {
             cache_bytes: 64 << 10,
             retention,
             segment_bytes: Some(2 << 20),
             ..LogConfig::new(NODE)
         },
-        ..Config::new(NODE)
+        ..ReplicatorCoreConfig::new(NODE)
     }
 }
 
-fn tick(rig: &mut Rig, unix_millis: u64) {
-    rig.handle(Event::Tick { unix_millis });
-    rig.settle();
+fn tick(fixture: &mut ReplicatorFixture, unix_millis: u64) {
+    fixture.handle(ReplicatorCoreEvent::Tick { unix_millis });
+    fixture.settle();
 }
 
-fn dropped(rig: &Rig) -> u64 {
-    rig.core.status().compacted_through.0
+fn dropped(fixture: &ReplicatorFixture) -> u64 {
+    fixture.core.status().compacted_through.0
 }
 
 #[test]
@@ -66,36 +68,36 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
             bytes,
             age: None,
         };
-        let (mut rig, stream) = filled(config(retention), &ours);
-        rig.handle(Event::Received {
+        let (mut fixture, stream) = filled(config(retention), &ours);
+        fixture.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::SnapshotKept {
                 index: OperationIndex(kept),
             },
         });
-        rig.settle();
-        let through = dropped(&rig);
+        fixture.settle();
+        let through = dropped(&fixture);
         assert!(
             (least..=most).contains(&through),
             "{name}: dropped through {through}"
         );
-        assert!(!rig.core.status().history_cut_short, "{name}");
+        assert!(!fixture.core.status().history_cut_short, "{name}");
         let first = OperationIndex(through + 1);
         if through > 0 {
             assert_eq!(
-                fetch(&mut rig, through),
+                fetch(&mut fixture, through),
                 Err(FetchError::Compacted { first }),
                 "{name}"
             );
         }
         let at = usize::try_from(through).unwrap();
-        assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]), "{name}");
-        rig.restart_after_power_failure();
-        assert_eq!(dropped(&rig), through, "{name}");
+        assert_eq!(fetch(&mut fixture, first.0), Ok(vec![ours[at].clone()]), "{name}");
+        fixture.restart_after_power_failure();
+        assert_eq!(dropped(&fixture), through, "{name}");
         let before = at
             .checked_sub(1)
             .map_or(OperationPosition::default(), |at| ours[at].position());
-        assert_eq!(rig.core.status().before_first, before, "{name}");
+        assert_eq!(fixture.core.status().before_first, before, "{name}");
     }
 }
 
@@ -132,24 +134,24 @@ fn volume_size_limits_the_log() {
             false,
         ),
     ] {
-        let mut rig = Rig::with(config(retention), 1);
-        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+        let mut fixture = ReplicatorFixture::with(config(retention), 1);
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
         let mut previous = OperationPosition::default();
         let mut most = 0;
         for _ in 0..600 {
             let operation = follows(previous, 1, vec![7; 60_000]);
             previous = operation.position();
-            rig.feed(stream, &[operation], previous.index.0);
-            rig.settle();
+            fixture.feed(stream, &[operation], previous.index.0);
+            fixture.settle();
             let index = previous.index;
-            rig.handle(Event::Received {
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::SnapshotKept { index },
             });
-            rig.settle();
-            most = most.max(rig.disk.used_bytes());
+            fixture.settle();
+            most = most.max(fixture.disk.used_bytes());
         }
-        let status = rig.core.status();
+        let status = fixture.core.status();
         assert_eq!(status.history_room_bytes, 16 << 20);
         assert_eq!(status.history_cut_short, is_cut_short, "{retention:?}");
         // The kept log, the segments that are being written and prepared, a segment that is only partly beyond the
@@ -164,31 +166,31 @@ fn volume_size_limits_the_log() {
 fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_the_space() {
     // 21 MB on a volume of 64 MiB.
     let ours = long_log(350);
-    let (mut rig, stream) = filled(config(Retention::default()), &ours);
-    rig.handle(Event::Received {
+    let (mut fixture, stream) = filled(config(Retention::default()), &ours);
+    fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::SnapshotKept {
             index: OperationIndex::MAX,
         },
     });
-    rig.settle();
-    let kept = |rig: &Rig| 350 - dropped(rig);
+    fixture.settle();
+    let kept = |fixture: &ReplicatorFixture| 350 - dropped(fixture);
     let quarter = (16 << 20) / 60_000;
     assert!(
-        (quarter..quarter + 2 * PER_SEGMENT).contains(&kept(&rig)),
+        (quarter..quarter + 2 * PER_SEGMENT).contains(&kept(&fixture)),
         "{}",
-        kept(&rig)
+        kept(&fixture)
     );
-    assert!(!rig.core.status().history_cut_short);
+    assert!(!fixture.core.status().history_cut_short);
     // An eighth should be free: 8 MiB.
-    let mut before = kept(&rig);
-    rig.handle(Event::FreeSpace { bytes: 8 << 20 });
-    rig.settle();
-    assert_eq!(kept(&rig), before);
+    let mut before = kept(&fixture);
+    fixture.handle(ReplicatorCoreEvent::FreeSpace { bytes: 8 << 20 });
+    fixture.settle();
+    assert_eq!(kept(&fixture), before);
     for _ in 0..3 {
-        rig.handle(Event::FreeSpace { bytes: 4 << 20 });
-        rig.settle();
-        let now = kept(&rig);
+        fixture.handle(ReplicatorCoreEvent::FreeSpace { bytes: 4 << 20 });
+        fixture.settle();
+        let now = kept(&fixture);
         let gone = before - now;
         assert!(
             (PER_SEGMENT..=3 * PER_SEGMENT).contains(&gone),
@@ -196,7 +198,7 @@ fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_t
         );
         before = now;
     }
-    assert!(rig.core.status().history_cut_short);
+    assert!(fixture.core.status().history_cut_short);
 }
 
 #[test]
@@ -216,23 +218,23 @@ fn old_operations_are_dropped_without_new_operations() {
             [3_000, 41_999, 42_000],
         ),
     ] {
-        let (mut rig, stream) = filled(config(retention), &ours[..80]);
-        rig.handle(Event::Received {
+        let (mut fixture, stream) = filled(config(retention), &ours[..80]);
+        fixture.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::SnapshotKept {
                 index: OperationIndex::MAX,
             },
         });
-        tick(&mut rig, 10_000);
+        tick(&mut fixture, 10_000);
         for operation in &ours[80..] {
-            rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
-            rig.settle();
+            fixture.feed(stream, std::slice::from_ref(operation), operation.index.0);
+            fixture.settle();
         }
-        tick(&mut rig, 20_000);
+        tick(&mut fixture, 20_000);
         if let Some(power_failure) = restart {
-            rig.restart(power_failure);
-            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
-            rig.handle(Event::Received {
+            fixture.restart(power_failure);
+            let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::SnapshotKept {
                     index: OperationIndex::MAX,
@@ -240,17 +242,17 @@ fn old_operations_are_dropped_without_new_operations() {
             });
         }
         for (clock, is_aged) in clocks.into_iter().zip([false, false, true]) {
-            tick(&mut rig, clock);
-            let through = dropped(&rig);
+            tick(&mut fixture, clock);
+            let through = dropped(&fixture);
             assert_eq!(through > 0, is_aged, "{name}, at {clock}: {through}");
             assert!(through <= 80, "{name}, at {clock}: {through}");
         }
-        assert!(dropped(&rig) > 80 - PER_SEGMENT, "{name}");
-        tick(&mut rig, 99_000);
-        assert!(dropped(&rig) > 100, "{name}");
-        let through = dropped(&rig);
-        rig.restart_after_power_failure();
-        assert_eq!(dropped(&rig), through, "{name}");
+        assert!(dropped(&fixture) > 80 - PER_SEGMENT, "{name}");
+        tick(&mut fixture, 99_000);
+        assert!(dropped(&fixture) > 100, "{name}");
+        let through = dropped(&fixture);
+        fixture.restart_after_power_failure();
+        assert_eq!(dropped(&fixture), through, "{name}");
     }
 }
 
@@ -266,22 +268,22 @@ fn new_age_limit_starts_with_the_current_log() {
         operations: Some(1_000),
         ..Retention::default()
     };
-    let (mut rig, _) = filled(config(limit), &ours);
-    tick(&mut rig, 5_000);
-    rig.config.log.retention = retention;
+    let (mut fixture, _) = filled(config(limit), &ours);
+    tick(&mut fixture, 5_000);
+    fixture.config.log.retention = retention;
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
-            rig.restart_after_power_failure();
-            let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
-            rig.handle(Event::Received {
+            fixture.restart_after_power_failure();
+            let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(151)), 150);
+            fixture.handle(ReplicatorCoreEvent::Received {
                 stream,
                 message: ToReplicator::SnapshotKept {
                     index: OperationIndex::MAX,
                 },
             });
         }
-        tick(&mut rig, clock);
-        assert_eq!(dropped(&rig) > 0, is_dropped, "{clock}");
+        tick(&mut fixture, clock);
+        assert_eq!(dropped(&fixture) > 0, is_dropped, "{clock}");
     }
 }
 
@@ -291,12 +293,12 @@ fn ticks_without_commits_write_nothing() {
         age: Some(AGE),
         ..Retention::default()
     };
-    let (mut rig, _) = filled(config(retention), &log(&[1, 1, 1]));
-    tick(&mut rig, 10_000);
+    let (mut fixture, _) = filled(config(retention), &log(&[1, 1, 1]));
+    tick(&mut fixture, 10_000);
     for second in 11..200 {
-        rig.handle(Event::Tick {
+        fixture.handle(ReplicatorCoreEvent::Tick {
             unix_millis: second * 1_000,
         });
-        assert!(!rig.wake && rig.disk_queue.is_empty(), "{second}");
+        assert!(!fixture.wake && fixture.disk_queue.is_empty(), "{second}");
     }
 }

@@ -16,8 +16,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 
 use crate::core::{
-    Config, Effect, Event, LogOperation, NodeHandshake, OperationPosition, Parent, Replicator,
-    ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId, ToReplicator,
+    LogOperation, NodeHandshake, OperationPosition, Parent, ReplicatorCore, ReplicatorCoreConfig,
+    ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId,
+    ToReplicator,
 };
 
 pub(super) const NODE: u32 = 1;
@@ -89,14 +90,14 @@ pub(super) fn follows_in_submission(
 }
 
 /// The core, its disk, and the effects that it returned.
-pub(super) struct Rig {
-    pub(super) core: Replicator,
-    pub(super) config: Config,
+pub(super) struct ReplicatorFixture {
+    pub(super) core: ReplicatorCore,
+    pub(super) config: ReplicatorCoreConfig,
     pub(super) disk: MemoryDisk,
     pub(super) random: ChaCha8Rng,
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
-    /// They run once the disk is idle.
+    /// Pending compression jobs, which run once the disk is idle.
     compressions: VecDeque<raftlog_history::Compression>,
     search: Option<raftlog_history::Search>,
     /// Runs that the executor has not executed.
@@ -109,35 +110,35 @@ pub(super) struct Rig {
     /// The executor has to release its operations.
     pub(super) revoked: bool,
     /// Executed indexes, including those before restarts.
-    pub(super) printed: Vec<u64>,
+    pub(super) executed_indexes: Vec<u64>,
     /// A wake-up is pending.
     pub(super) wake: bool,
     /// Other effects since they were last taken, in order.
-    pub(super) others: Vec<Effect>,
+    pub(super) other_effects: Vec<ReplicatorCoreEffect>,
     /// The last progress that was sent to the node.
     pub(super) progress: ReplicatorProgress,
     streams: u64,
 }
 
-impl Rig {
+impl ReplicatorFixture {
     pub(super) fn new() -> Self {
         Self::with(
-            Config {
+            ReplicatorCoreConfig {
                 log: LogConfig {
                     segment_bytes: Some(2 << 20),
                     ..LogConfig::new(NODE)
                 },
-                ..Config::new(NODE)
+                ..ReplicatorCoreConfig::new(NODE)
             },
             1,
         )
     }
 
-    pub(super) fn with(config: Config, seed: u64) -> Self {
+    pub(super) fn with(config: ReplicatorCoreConfig, seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut disk = MemoryDisk::new(64 << 20);
-        let core = Replicator::open(config.clone(), &mut disk, &mut random).unwrap();
-        let mut rig = Self {
+        let core = ReplicatorCore::open(config.clone(), &mut disk, &mut random).unwrap();
+        let mut fixture = Self {
             core,
             config,
             disk,
@@ -150,29 +151,29 @@ impl Rig {
             given_at_copy: None,
             leader_term: None,
             revoked: false,
-            printed: Vec::new(),
+            executed_indexes: Vec::new(),
             wake: false,
-            others: Vec::new(),
+            other_effects: Vec::new(),
             progress: ReplicatorProgress::default(),
             streams: 0,
         };
-        rig.collect();
-        rig
+        fixture.collect();
+        fixture
     }
 
     /// A replicator with these operations, of which `commit` are committed and executed, all on disk, and the
     /// stream of its node.
     pub(super) fn holding(operations: &[LogOperation], commit: u64) -> (Self, ReplicatorStreamId) {
-        let mut rig = Self::new();
-        let stream = rig.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
-        rig.feed(stream, operations, commit);
-        rig.settle();
-        rig.others.clear();
-        (rig, stream)
+        let mut fixture = Self::new();
+        let stream = fixture.started(ReplicatorStartAction::ResumeFrom(OperationIndex(1)), 0);
+        fixture.feed(stream, operations, commit);
+        fixture.settle();
+        fixture.other_effects.clear();
+        (fixture, stream)
     }
 
     /// Handles an event and sorts the effects.
-    pub(super) fn handle(&mut self, event: Event) {
+    pub(super) fn handle(&mut self, event: ReplicatorCoreEvent) {
         self.core.handle(event);
         self.collect();
     }
@@ -180,8 +181,8 @@ impl Rig {
     pub(super) fn collect(&mut self) {
         for effect in self.core.effects() {
             match effect {
-                Effect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                Effect::Executor(Order::Execute(run)) => {
+                ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
+                ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
                     assert!(!run.operations.is_empty());
                     assert!(
                         !self.revoked,
@@ -191,25 +192,25 @@ impl Rig {
                     self.given = run.operations.last().unwrap().index.0;
                     self.runs.push_back(run.operations);
                 }
-                Effect::Executor(Order::CopyState) => {
+                ReplicatorCoreEffect::Executor(Order::CopyState) => {
                     self.given_at_copy = Some(self.given);
-                    self.others.push(effect);
+                    self.other_effects.push(effect);
                 }
-                Effect::Executor(Order::Revoke) => {
+                ReplicatorCoreEffect::Executor(Order::Revoke) => {
                     assert!(
                         !self.revoked && !self.runs.is_empty(),
                         "there is something to take back"
                     );
                     self.revoked = true;
                 }
-                Effect::Search(search) => self.search = Some(search),
-                Effect::Compress(work) => self.compressions.push_back(work),
-                Effect::WakeIn(_) => {
+                ReplicatorCoreEffect::Search(search) => self.search = Some(search),
+                ReplicatorCoreEffect::Compress(work) => self.compressions.push_back(work),
+                ReplicatorCoreEffect::WakeIn(_) => {
                     assert!(!self.wake, "one wake at a time");
                     self.wake = true;
                 }
-                Effect::Progress(_, progress) => self.progress = progress,
-                other => self.others.push(other),
+                ReplicatorCoreEffect::Progress(_, progress) => self.progress = progress,
+                other => self.other_effects.push(other),
             }
         }
         self.check();
@@ -239,7 +240,7 @@ impl Rig {
             return self.compression_step() || self.search_step();
         };
         let outcome = self.disk.execute(&op);
-        self.handle(Event::Disk(id, outcome));
+        self.handle(ReplicatorCoreEvent::Disk(id, outcome));
         true
     }
 
@@ -248,7 +249,7 @@ impl Rig {
         let Some(work) = self.compressions.pop_front() else {
             return false;
         };
-        self.handle(Event::Compressed(work.run()));
+        self.handle(ReplicatorCoreEvent::Compressed(work.run()));
         true
     }
 
@@ -256,7 +257,7 @@ impl Rig {
         let Some(search) = self.search.take() else {
             return false;
         };
-        self.handle(Event::Searched(search.by_range()));
+        self.handle(ReplicatorCoreEvent::Searched(search.by_range()));
         true
     }
 
@@ -265,9 +266,10 @@ impl Rig {
         let Some(run) = self.runs.pop_front() else {
             return false;
         };
-        self.printed.extend(run.iter().map(|operation| operation.index.0));
+        self.executed_indexes
+            .extend(run.iter().map(|operation| operation.index.0));
         let through = run.last().unwrap().index;
-        self.handle(Event::Executor(ExecutorEvent::Executed { through }));
+        self.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Executed { through }));
         true
     }
 
@@ -276,7 +278,7 @@ impl Rig {
         let revoked = std::mem::take(&mut self.revoked);
         if revoked {
             self.runs.clear();
-            self.handle(Event::Executor(ExecutorEvent::Released));
+            self.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Released));
         }
         revoked
     }
@@ -285,7 +287,7 @@ impl Rig {
     pub(super) fn wake_step(&mut self) -> bool {
         let wake = std::mem::take(&mut self.wake);
         if wake {
-            self.handle(Event::Wake);
+            self.handle(ReplicatorCoreEvent::Wake);
         }
         wake
     }
@@ -329,14 +331,14 @@ impl Rig {
             parent,
             protocol_version: PROTOCOL_VERSION,
         };
-        self.handle(Event::NodeOpened { stream, hello });
+        self.handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
         stream
     }
 
-    /// Opens a stream and sends `Start`.
+    /// Opens a stream and sends `ConsumerStartJson`.
     pub(super) fn started(&mut self, action: ReplicatorStartAction, commit: u64) -> ReplicatorStreamId {
         let stream = self.opened();
-        self.handle(Event::Received {
+        self.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::Start {
                 action,
@@ -349,7 +351,7 @@ impl Rig {
     }
 
     pub(super) fn feed(&mut self, stream: ReplicatorStreamId, operations: &[LogOperation], commit: u64) {
-        self.handle(Event::Received {
+        self.handle(ReplicatorCoreEvent::Received {
             stream,
             message: ToReplicator::Feed {
                 operations: operations.to_vec(),
@@ -358,8 +360,8 @@ impl Rig {
         });
     }
 
-    pub(super) fn take_others(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.others)
+    pub(super) fn take_other_effects(&mut self) -> Vec<ReplicatorCoreEffect> {
+        std::mem::take(&mut self.other_effects)
     }
 
     pub(super) fn restart_after_kill(&mut self) {
@@ -386,16 +388,16 @@ impl Rig {
         self.runs.clear();
         self.revoked = false;
         self.wake = false;
-        self.others.clear();
-        self.core = Replicator::open(self.config.clone(), &mut self.disk, &mut self.random).unwrap();
+        self.other_effects.clear();
+        self.core = ReplicatorCore::open(self.config.clone(), &mut self.disk, &mut self.random).unwrap();
         self.collect();
     }
 }
 
-/// The error that ended it, if one did.
-pub(super) fn fatal(effects: &[Effect]) -> Option<&str> {
+/// The fatal error that ended the core, if any.
+pub(super) fn fatal(effects: &[ReplicatorCoreEffect]) -> Option<&str> {
     effects.iter().find_map(|effect| match effect {
-        Effect::Fatal(why) => Some(why.as_str()),
+        ReplicatorCoreEffect::Fatal(why) => Some(why.as_str()),
         _ => None,
     })
 }

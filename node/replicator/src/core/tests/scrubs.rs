@@ -3,98 +3,102 @@
 use raftlog_storage::FileName;
 use raftlog_time::UnixMicros;
 
-use super::rig::Rig;
+use super::rig::ReplicatorFixture;
 use super::sealing::{assert_readable, chunk, events, kept, put, sealed};
-use crate::core::Event;
+use crate::core::ReplicatorCoreEvent;
 
 const HOUR: u64 = 3_600_000_000;
 
-pub(super) fn tick(rig: &mut Rig, hour: u64) {
-    rig.handle(Event::CheckChunks(UnixMicros(hour * HOUR)));
-    rig.settle();
+pub(super) fn tick(fixture: &mut ReplicatorFixture, hour: u64) {
+    fixture.handle(ReplicatorCoreEvent::CheckChunks(UnixMicros(hour * HOUR)));
+    fixture.settle();
 }
 
-pub(super) fn backup(rig: &Rig, file: FileName) -> Vec<u8> {
-    rig.disk.content(file).unwrap().to_vec()
+pub(super) fn backup(fixture: &ReplicatorFixture, file: FileName) -> Vec<u8> {
+    fixture.disk.content(file).unwrap().to_vec()
 }
 
-pub(super) fn rot(rig: &mut Rig, file: FileName) {
-    let mut content = backup(rig, file);
+pub(super) fn corrupt(fixture: &mut ReplicatorFixture, file: FileName) {
+    let mut content = backup(fixture, file);
     *content.last_mut().unwrap() ^= 1;
-    put(rig, file, &content);
+    put(fixture, file, &content);
 }
 
-pub(super) fn damaged(rig: &Rig) -> Option<(u64, u64)> {
-    kept(rig).damaged.map(|chunk| (chunk.first.0, chunk.last.0))
+pub(super) fn damaged(fixture: &ReplicatorFixture) -> Option<(u64, u64)> {
+    kept(fixture).damaged.map(|chunk| (chunk.first.0, chunk.last.0))
 }
 
 #[test]
 fn the_daily_scrub_finds_rot_that_nobody_reads() {
-    let mut rig = sealed(&events("order", 30), 1);
-    let intact = backup(&rig, chunk(11, 20));
-    tick(&mut rig, 1);
-    rot(&mut rig, chunk(11, 20));
-    tick(&mut rig, 24);
-    assert_eq!(kept(&rig).scrubbed_at, Some(UnixMicros(HOUR)));
-    tick(&mut rig, 25);
-    assert_eq!(kept(&rig).scrubbed_at, Some(UnixMicros(25 * HOUR)));
-    assert_eq!(damaged(&rig), Some((11, 20)));
+    let mut fixture = sealed(&events("order", 30), 1);
+    let intact = backup(&fixture, chunk(11, 20));
+    tick(&mut fixture, 1);
+    corrupt(&mut fixture, chunk(11, 20));
+    tick(&mut fixture, 24);
+    assert_eq!(kept(&fixture).scrubbed_at, Some(UnixMicros(HOUR)));
+    tick(&mut fixture, 25);
+    assert_eq!(kept(&fixture).scrubbed_at, Some(UnixMicros(25 * HOUR)));
+    assert_eq!(damaged(&fixture), Some((11, 20)));
 
-    put(&mut rig, chunk(11, 20), &intact);
-    tick(&mut rig, 25);
-    assert_eq!(damaged(&rig), None);
+    put(&mut fixture, chunk(11, 20), &intact);
+    tick(&mut fixture, 25);
+    assert_eq!(damaged(&fixture), None);
 }
 
 #[test]
 fn requests_during_a_scrub_share_one_that_begins_after_them() {
-    let mut rig = sealed(&events("order", 30), 1);
-    rig.handle(Event::Scrub);
+    let mut fixture = sealed(&events("order", 30), 1);
+    fixture.handle(ReplicatorCoreEvent::Scrub);
     // The listing, and the newest chunk.
-    rig.disk_step();
-    rig.disk_step();
-    rot(&mut rig, chunk(21, 30));
-    rig.handle(Event::Scrub);
-    rig.handle(Event::Scrub);
-    rig.settle();
-    assert_eq!(rig.core.status().scrubs.finished, 3);
-    assert_eq!(damaged(&rig), Some((21, 30)));
+    fixture.disk_step();
+    fixture.disk_step();
+    corrupt(&mut fixture, chunk(21, 30));
+    fixture.handle(ReplicatorCoreEvent::Scrub);
+    fixture.handle(ReplicatorCoreEvent::Scrub);
+    fixture.settle();
+    assert_eq!(fixture.core.status().scrubs.finished, 3);
+    assert_eq!(damaged(&fixture), Some((21, 30)));
 }
 
 #[test]
 fn chunks_that_were_missing_at_the_start_return_one_by_one() {
     let log = events("order", 30);
-    let mut rig = sealed(&log, 1);
-    let files = [chunk(11, 20), chunk(21, 30), chunk(1, 10)].map(|file| (file, backup(&rig, file)));
+    let mut fixture = sealed(&log, 1);
+    let files = [chunk(11, 20), chunk(21, 30), chunk(1, 10)].map(|file| (file, backup(&fixture, file)));
     for (file, _) in &files {
-        rig.disk.remove(*file);
+        fixture.disk.remove(*file);
     }
-    rig.restart_after_kill();
+    fixture.restart_after_kill();
     // The chunks of another member end elsewhere.
-    put(&mut rig, chunk(11, 17), b"foreign");
-    rig.handle(Event::Scrub);
-    rig.settle();
-    rig.disk.remove(chunk(11, 17));
-    rig.handle(Event::Scrub);
-    rig.settle();
+    put(&mut fixture, chunk(11, 17), b"foreign");
+    fixture.handle(ReplicatorCoreEvent::Scrub);
+    fixture.settle();
+    fixture.disk.remove(chunk(11, 17));
+    fixture.handle(ReplicatorCoreEvent::Scrub);
+    fixture.settle();
     for ((file, content), left) in files.iter().zip([Some((21, 30)), Some((1, 10)), None]) {
-        put(&mut rig, *file, content);
+        put(&mut fixture, *file, content);
         for _ in &files {
-            tick(&mut rig, 1);
+            tick(&mut fixture, 1);
         }
-        assert_eq!(damaged(&rig), left);
+        assert_eq!(damaged(&fixture), left);
     }
-    assert_readable(&mut rig, &log);
+    assert_readable(&mut fixture, &log);
 }
 
 #[test]
 fn a_file_of_another_history_repairs_nothing() {
     for (first, last) in [(11, 20), (21, 30)] {
         let file = chunk(first, last);
-        let mut rig = sealed(&events("order", 30), 1);
-        rig.disk.remove(file);
-        tick(&mut rig, 1);
-        put(&mut rig, file, &backup(&sealed(&events("other", 30), 1), file));
-        tick(&mut rig, 1);
-        assert_eq!(damaged(&rig), Some((first, last)));
+        let mut fixture = sealed(&events("order", 30), 1);
+        fixture.disk.remove(file);
+        tick(&mut fixture, 1);
+        put(
+            &mut fixture,
+            file,
+            &backup(&sealed(&events("other", 30), 1), file),
+        );
+        tick(&mut fixture, 1);
+        assert_eq!(damaged(&fixture), Some((first, last)));
     }
 }

@@ -1,4 +1,4 @@
-//! Takes the call of a client to the core, and returns its answer. Two things that need the log are added on the way: the index of a start,
+//! Takes the call of a client to the core, and returns its response. Two things that need the log are added on the way: the index of a start,
 //! and how much of the retention a consumer has used.
 
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::events::{Caller, CancelOnDrop, Event, Reply};
-use super::history::Missing;
-use super::metrics::ActionCounts;
+use super::events::{ConsumerCallResponder, ConsumerTaskEvent, ConsumerTaskReply, PullCancelGuard};
+use super::history::LogQueryError;
+use super::metrics::AckActionCounts;
 use super::{ConsumerRuntime, EpochState};
 
 /// A call waits this long for an epoch, because a node leads a moment before its epoch begins.
@@ -31,7 +31,7 @@ const START_DAMAGED: Refusal =
     Refusal::Busy("the search for the operation to start with needs a damaged chunk: see 'raftctl explain'");
 
 impl ConsumerRuntime {
-    /// Answers a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
+    /// Serves a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
     /// that the operations up to `before_start` are earlier than that time.
     pub(in crate::runtime) async fn call(
         &self,
@@ -40,14 +40,14 @@ impl ConsumerRuntime {
         commit: OperationIndex,
         before_start: Option<OperationIndex>,
     ) -> Result<Response, Refusal> {
-        let actions = ActionCounts::of(&request);
+        let actions = AckActionCounts::of(&request);
         let mut call = new_call(caller, request, commit);
         // A start is looked up only if the core asks for it, which it does at most once. Most declarations find that their consumer
         // exists, and ignore the start.
         let mut response = loop {
-            match self.ask_core(call).await? {
-                Reply::Answer(answer) => break answer.take()?,
-                Reply::StartNeeded(returned) => {
+            match self.call_core(call).await? {
+                ConsumerTaskReply::Response(answer) => break answer.take()?,
+                ConsumerTaskReply::StartNeeded(returned) => {
                     call = returned;
                     let found = timeout(START_WAIT, self.look_up_start(&call, before_start)).await;
                     call.start = Some(found.unwrap_or(Err(START_LOOKUP_FAILED)));
@@ -78,20 +78,20 @@ impl ConsumerRuntime {
             }
         };
         let consumers = timeout(SCRAPE_WAIT, list).await.ok().flatten();
-        self.metrics.show(consumers.unwrap_or_default(), clock::wall());
+        self.metrics.publish(consumers.unwrap_or_default(), clock::wall());
     }
 
     pub(super) fn next_call(&self) -> CallId {
         CallId(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Waits briefly for an epoch. If none begins in time, the core refuses the call.
+    /// Waits briefly for an epoch. If none begins in time, the core rejects the call.
     async fn await_epoch(&self) {
         let state = *self.epoch.borrow();
         let may_begin = match state {
             EpochState::Awaited => true,
             EpochState::Begun => false,
-            // A call that has just missed its epoch belongs to the next leader, and must not be held up here.
+            // A call that has just missed its epoch belongs to the next leader, and must not be blocked here.
             EpochState::Ended(at) => at.elapsed() >= EPOCH_WAIT,
         };
         if may_begin {
@@ -101,7 +101,7 @@ impl ConsumerRuntime {
     }
 
     /// Sends a call to the task, and waits for its reply.
-    async fn ask_core(&self, call: Box<Call>) -> Result<Reply, Refusal> {
+    async fn call_core(&self, call: Box<Call>) -> Result<ConsumerTaskReply, Refusal> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
         let slot =
             slot.map_err(|_| Refusal::Busy("too many calls about consumers are arriving: try again later"))?;
@@ -112,10 +112,13 @@ impl ConsumerRuntime {
             Request::Pull(pull) => Some(pull.name.clone()),
             _ => None,
         };
-        let cancel = CancelOnDrop::new(&self.events, pulled.is_some().then_some(id));
-        let _ = self
-            .events
-            .send(Event::Call(id, call, Caller { reply, pulled }, slot));
+        let cancel = PullCancelGuard::new(&self.events, pulled.is_some().then_some(id));
+        let _ = self.events.send(ConsumerTaskEvent::Call(
+            id,
+            call,
+            ConsumerCallResponder { reply, pulled },
+            slot,
+        ));
         let reply = replied.await;
         cancel.disarm();
         reply.map_err(|_task_has_ended| Refusal::NotLeading)
@@ -129,7 +132,7 @@ impl ConsumerRuntime {
         before_start: Option<OperationIndex>,
     ) -> Result<OperationIndex, Refusal> {
         if let Request::Redeliver(request) = &call.request {
-            return self.check_kept(OperationIndex(request.from_index)).await;
+            return self.check_retained(OperationIndex(request.from_index)).await;
         }
         let time = match start_of(&call.request) {
             Some(At::TimeMicros(time)) => Some(UnixMicros(time)),
@@ -142,23 +145,25 @@ impl ConsumerRuntime {
         {
             Ok(index) => Ok(index),
             // The operations that are gone do not matter if the start is "first", or if they are all earlier than the time.
-            Err(Missing::Gone { first }) if time.is_none() || Some(first - 1) <= before_start => Ok(first),
-            Err(Missing::Gone { first }) => Err(Refusal::OutOfRange {
+            Err(LogQueryError::Gone { first }) if time.is_none() || Some(first - 1) <= before_start => {
+                Ok(first)
+            }
+            Err(LogQueryError::Gone { first }) => Err(Refusal::OutOfRange {
                 from: first - 1,
                 first,
             }),
-            Err(Missing::Damaged) => Err(START_DAMAGED),
-            Err(Missing::Failed) => Err(START_LOOKUP_FAILED),
+            Err(LogQueryError::Damaged) => Err(START_DAMAGED),
+            Err(LogQueryError::Failed) => Err(START_LOOKUP_FAILED),
         }
     }
 
     /// Checks that a member keeps the committed operation with which a redelivery begins.
-    async fn check_kept(&self, index: OperationIndex) -> Result<OperationIndex, Refusal> {
+    async fn check_retained(&self, index: OperationIndex) -> Result<OperationIndex, Refusal> {
         match self.history.find(index).await {
             Ok(()) => Ok(index),
-            Err(Missing::Gone { first }) => Err(Refusal::NotKept(first)),
-            Err(Missing::Damaged) => Err(START_DAMAGED),
-            Err(Missing::Failed) => Err(START_LOOKUP_FAILED),
+            Err(LogQueryError::Gone { first }) => Err(Refusal::NotKept(first)),
+            Err(LogQueryError::Damaged) => Err(START_DAMAGED),
+            Err(LogQueryError::Failed) => Err(START_LOOKUP_FAILED),
         }
     }
 

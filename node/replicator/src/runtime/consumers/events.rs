@@ -7,20 +7,20 @@ use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
-pub(super) type EventSender = mpsc::UnboundedSender<Event>;
+pub(super) type ConsumerEventSender = mpsc::UnboundedSender<ConsumerTaskEvent>;
 
 /// An event for the task. The channel is unbounded, so the frequent events carry a permit that limits their number.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(super) enum ConsumerTaskEvent {
     /// The node's previous stream has ended. The next stream has begun, if there is one.
-    Stream(Option<NodeStream>),
+    Stream(Option<NodeStreamSenders>),
     /// A message of the node.
     Control(ConsumersControl, OwnedSemaphorePermit),
     /// The call of a client.
-    Call(CallId, Box<Call>, Caller, OwnedSemaphorePermit),
-    /// The client of a pull has gone before the pull was answered.
+    Call(CallId, Box<Call>, ConsumerCallResponder, OwnedSemaphorePermit),
+    /// The client of a pull has disconnected before the response.
     Cancel(CallId),
-    /// The client of a pull has gone after the pull was answered. The request releases the leases of that answer.
+    /// The client of a pull has disconnected after the core has responded. The request releases the leases of that response.
     Release(v1::AcknowledgeRequest),
     /// The process is about to end. The sender is told once waiting would store nothing more.
     Stop(oneshot::Sender<()>),
@@ -28,7 +28,7 @@ pub(super) enum Event {
 
 /// The parts of the node's stream on which the task sends.
 #[derive(Debug)]
-pub(super) struct NodeStream {
+pub(super) struct NodeStreamSenders {
     pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     pub(super) checkpoint: watch::Sender<Option<EpochCheckpoint>>,
     pub(super) progress: watch::Sender<ReplicatorProgress>,
@@ -36,58 +36,58 @@ pub(super) struct NodeStream {
 
 /// The task's end of a call that waits for its reply.
 #[derive(Debug)]
-pub(super) struct Caller {
-    pub(super) reply: oneshot::Sender<Reply>,
+pub(super) struct ConsumerCallResponder {
+    pub(super) reply: oneshot::Sender<ConsumerTaskReply>,
     /// The name of the consumer, if the call is a pull.
     pub(super) pulled: Option<String>,
 }
 
 /// The task's reply to a call.
 #[derive(Debug)]
-pub(super) enum Reply {
-    Answer(Box<AnswerInTransit>),
-    /// The core has returned the call, because it needs [`Call::start`].
+pub(super) enum ConsumerTaskReply {
+    Response(Box<ResponseInTransit>),
+    /// The core has returned the call, because it needs [`ConsumerApiCall::start`].
     StartNeeded(Box<Call>),
 }
 
-/// An answer on its way from the task to its call. If it is dropped before it is taken, its leases are released.
+/// A response on its way from the task to its call. If it is dropped before it is taken, its leases are released.
 #[derive(Debug)]
-pub(super) struct AnswerInTransit {
+pub(super) struct ResponseInTransit {
     /// `None` once it was taken.
     result: Option<Result<Response, Refusal>>,
     /// If the call is a pull: the name of the consumer, and the way to release the leases.
-    pulled: Option<(String, EventSender)>,
+    pulled: Option<(String, ConsumerEventSender)>,
 }
 
-/// Cancels a pull if it is dropped before [`CancelOnDrop::disarm`].
-pub(super) struct CancelOnDrop<'a> {
-    events: &'a EventSender,
+/// Cancels a pull if it is dropped before [`PullCancelGuard::disarm`].
+pub(super) struct PullCancelGuard<'a> {
+    events: &'a ConsumerEventSender,
     pull: Option<CallId>,
 }
 
-impl Caller {
-    pub(super) fn answer(self, result: Result<Response, Refusal>, events: &EventSender) {
-        let answer = AnswerInTransit {
+impl ConsumerCallResponder {
+    pub(super) fn respond(self, result: Result<Response, Refusal>, events: &ConsumerEventSender) {
+        let answer = ResponseInTransit {
             result: Some(result),
             pulled: self.pulled.map(|name| (name, events.clone())),
         };
-        // If the client has gone, this drops the answer.
-        let _ = self.reply.send(Reply::Answer(Box::new(answer)));
+        // If the client has gone, this drops the response.
+        let _ = self.reply.send(ConsumerTaskReply::Response(Box::new(answer)));
     }
 
-    pub(super) fn ask_for_start(self, call: Box<Call>) {
+    pub(super) fn request_start(self, call: Box<Call>) {
         // If the client has gone, nothing is left to do, because the core has changed nothing.
-        let _ = self.reply.send(Reply::StartNeeded(call));
+        let _ = self.reply.send(ConsumerTaskReply::StartNeeded(call));
     }
 }
 
-impl AnswerInTransit {
+impl ResponseInTransit {
     pub(super) fn take(mut self) -> Result<Response, Refusal> {
         self.result.take().expect("an answer is taken once")
     }
 }
 
-impl Drop for AnswerInTransit {
+impl Drop for ResponseInTransit {
     fn drop(&mut self) {
         if let Some(Ok(Response::Pull(response))) = self.result.take()
             && !response.leases.is_empty()
@@ -99,14 +99,14 @@ impl Drop for AnswerInTransit {
                 ..Default::default()
             };
             let acks = response.leases.into_iter().map(release).collect();
-            let _ = events.send(Event::Release(v1::AcknowledgeRequest { name, acks }));
+            let _ = events.send(ConsumerTaskEvent::Release(v1::AcknowledgeRequest { name, acks }));
         }
     }
 }
 
-impl<'a> CancelOnDrop<'a> {
+impl<'a> PullCancelGuard<'a> {
     /// `pull` is `None` if the call is not a pull. Such a call is never cancelled.
-    pub(super) fn new(events: &'a EventSender, pull: Option<CallId>) -> Self {
+    pub(super) fn new(events: &'a ConsumerEventSender, pull: Option<CallId>) -> Self {
         Self { events, pull }
     }
 
@@ -115,10 +115,10 @@ impl<'a> CancelOnDrop<'a> {
     }
 }
 
-impl Drop for CancelOnDrop<'_> {
+impl Drop for PullCancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(pull) = self.pull {
-            let _ = self.events.send(Event::Cancel(pull));
+            let _ = self.events.send(ConsumerTaskEvent::Cancel(pull));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Carries out the reads of consumers, as [questions](Question) about the log. The reader of this replicator answers them. If its log lacks
-//! the start of a range, another member is asked.
+//! Carries out the reads of consumers, as [queries](ConsumerLogQuery) of the log. The reader of this replicator serves them. If its log
+//! lacks the start of a range, another member is queried.
 //!
-//! A question is answered in steps. Each step does a bounded amount of work, and holds a slot of a semaphore meanwhile. Slots are given in
-//! the order of arrival, and a consumer has few reads at a time, so no consumer starves another. Watches do not use these slots.
+//! A query runs in steps. Each step does a bounded amount of work, and holds a slot of a semaphore meanwhile. Slots are given in the order
+//! of arrival, and a consumer has few reads at a time, so no consumer starves another. Watches do not use these slots.
 
 use std::sync::Arc;
 
@@ -19,37 +19,37 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 use tokio::sync::{Semaphore, watch};
 
-use super::members::Members;
-use super::question::{Part, Question, Wanted};
+use super::members::MemberQueryClient;
+use super::query::{ConsumerLogQuery, LogQueryKind, LogQueryResponse};
 
 /// Maximum number of concurrent steps that read operations.
 const READS_MAX: usize = 8;
 /// Maximum number of concurrent steps that count operations. They have their own slots, because a count may take long.
 const COUNTS_MAX: usize = 4;
-/// Maximum number of concurrent questions from other members.
-const MEMBER_QUESTIONS_MAX: usize = 32;
+/// Maximum number of concurrent queries from other members.
+const MEMBER_QUERIES_MAX: usize = 32;
 /// No operation has a lower [`weight`].
 const WEIGHT_MIN: usize = 256;
-/// The index of subjects counts stubs too. Up to this many operations of a count are read, to leave those out. A longer backlog counts
-/// its stubs as pending until the consumer comes to them.
+/// The index of subjects counts tombstones too. Up to this many operations of a count are read, to leave those out. A longer backlog counts
+/// its tombstones as pending until the consumer comes to them.
 const RECOUNTED_MAX: u64 = 100_000;
 /// The size of each of these reads.
 const RECOUNT_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
-pub(in crate::runtime) struct History {
+pub(in crate::runtime) struct ConsumerHistoryReader {
     reader: Arc<OperationReader>,
-    pub(super) members: Members,
+    pub(super) members: MemberQueryClient,
     reads: Semaphore,
     counts: Semaphore,
-    member_questions: Semaphore,
-    /// Counts the questions that other members have answered for this one.
+    member_queries: Semaphore,
+    /// Counts the queries that other members have served for this one.
     member_reads: Counter,
 }
 
-/// Why a question has no answer.
+/// Why a query has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missing {
+pub(super) enum LogQueryError {
     /// The start of its range is not kept, but the operations from `first` on are.
     Gone { first: OperationIndex },
     /// It needs a damaged chunk.
@@ -58,7 +58,7 @@ pub(super) enum Missing {
     Failed,
 }
 
-impl From<ReadError> for Missing {
+impl From<ReadError> for LogQueryError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Dropped { first, .. } => Self::Gone { first },
@@ -68,14 +68,14 @@ impl From<ReadError> for Missing {
     }
 }
 
-/// Collects the selected operations for one result. A stub is done, so it is never selected.
-struct Selected<'a> {
+/// Collects the selected operations for one result. A tombstone is done, so it is never selected.
+struct SelectionCollector<'a> {
     selection: &'a Selection,
     operations: Vec<LoggedOperation>,
     bytes_left: usize,
 }
 
-impl Collector for Selected<'_> {
+impl Collector for SelectionCollector<'_> {
     fn bytes_wanted(&self) -> usize {
         self.bytes_left
     }
@@ -95,14 +95,14 @@ impl Collector for Selected<'_> {
     }
 }
 
-impl History {
+impl ConsumerHistoryReader {
     pub(super) fn new(reader: Arc<OperationReader>, member_reads: Counter) -> Self {
         Self {
             reader,
-            members: Members::new(),
+            members: MemberQueryClient::new(),
             reads: Semaphore::new(READS_MAX),
             counts: Semaphore::new(COUNTS_MAX),
-            member_questions: Semaphore::new(MEMBER_QUESTIONS_MAX),
+            member_queries: Semaphore::new(MEMBER_QUERIES_MAX),
             member_reads,
         }
     }
@@ -117,34 +117,34 @@ impl History {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: Read) -> Found {
-        let wanted = match read.purpose {
-            Purpose::Count(_) | Purpose::CountDue(..) => Wanted::Count,
-            _ => Wanted::Operations(read.bytes_max),
+        let kind = match read.purpose {
+            Purpose::Count(_) | Purpose::CountDue(..) => LogQueryKind::Count,
+            _ => LogQueryKind::Operations(read.bytes_max),
         };
-        let question = Question {
+        let request = ConsumerLogQuery {
             selection: read.selection,
             from: read.from,
             to: read.to.unwrap_or(OperationIndex::MAX),
-            wanted,
+            kind,
         };
-        let operations = |part: Part| Found::Operations {
+        let operations = |part: LogQueryResponse| Found::Operations {
             operations: part.operations,
             through: part.through,
         };
         let found = if let Purpose::CountDue(_, due_through) = read.purpose {
-            self.count_due(question, due_through).await
-        } else if let Wanted::Count = wanted {
-            self.count_without_stubs(question).await.map(Found::Count)
+            self.count_due(request, due_through).await
+        } else if let LogQueryKind::Count = kind {
+            self.count_without_tombstones(request).await.map(Found::Count)
         } else if read.to.is_some() {
-            self.answer(&question).await.map(operations)
+            self.query(&request).await.map(operations)
         } else {
-            let own = self.wait_for_match(&question, read.bytes_max).await;
-            self.ask_members_if_gone(own, &question).await.map(operations)
+            let own = self.wait_for_match(&request, read.bytes_max).await;
+            self.query_members_if_gone(own, &request).await.map(operations)
         };
         found.unwrap_or_else(|missing| match missing {
-            Missing::Gone { first } => Found::Gone { first },
-            Missing::Damaged => Found::Damaged,
-            Missing::Failed => Found::Failed,
+            LogQueryError::Gone { first } => Found::Gone { first },
+            LogQueryError::Damaged => Found::Damaged,
+            LogQueryError::Failed => Found::Failed,
         })
     }
 
@@ -153,194 +153,206 @@ impl History {
         &self,
         time: UnixMicros,
         commit: OperationIndex,
-    ) -> Result<OperationIndex, Missing> {
-        let question = Question {
+    ) -> Result<OperationIndex, LogQueryError> {
+        let request = ConsumerLogQuery {
             selection: Selection::Filter(Arc::default()),
             from: OperationIndex(1),
             to: commit,
-            wanted: Wanted::Since(time),
+            kind: LogQueryKind::Since(time),
         };
-        Ok(self.answer(&question).await?.through + 1)
+        Ok(self.query(&request).await?.through + 1)
     }
 
     /// Succeeds if any member keeps this committed operation.
-    pub(super) async fn find(&self, index: OperationIndex) -> Result<(), Missing> {
-        let question = Question {
+    pub(super) async fn find(&self, index: OperationIndex) -> Result<(), LogQueryError> {
+        let request = ConsumerLogQuery {
             selection: Selection::Filter(Arc::default()),
             from: index,
             to: index,
-            wanted: Wanted::Operations(WEIGHT_MIN),
+            kind: LogQueryKind::Operations(WEIGHT_MIN),
         };
-        self.answer(&question).await.map(drop)
+        self.query(&request).await.map(drop)
     }
 
-    /// Answers the question of another member from the committed part of this log alone. Returns `None` if the question is invalid, and an
-    /// answer without an outcome if it cannot be answered now.
-    pub(in crate::runtime) async fn answer_member(&self, question: HistoryQuestion) -> Option<HistoryAnswer> {
-        let mut question = Question::decode(question).filter(|it| filter_of(&it.selection).is_ok())?;
-        let Ok(_slot) = self.member_questions.try_acquire() else {
+    /// Serves the query of another member from the committed part of this log alone. Returns `None` if the query is invalid, and a response
+    /// without an outcome if it cannot be served now.
+    pub(in crate::runtime) async fn serve_member(&self, request: HistoryQuestion) -> Option<HistoryAnswer> {
+        let mut request = ConsumerLogQuery::decode(request).filter(|it| filter_of(&it.selection).is_ok())?;
+        let Ok(_slot) = self.member_queries.try_acquire() else {
             return Some(HistoryAnswer { outcome: None });
         };
-        let asked = question.to;
+        let asked = request.to;
         // In the protocol, the first index 0 says that this member has not received the operations yet.
         let behind = Outcome::FirstIndex(0);
-        question.to = asked.min(*self.commits().borrow());
-        if question.from > question.to {
+        request.to = asked.min(*self.commits().borrow());
+        if request.from > request.to {
             return Some(HistoryAnswer {
                 outcome: Some(behind),
             });
         }
-        let is_since = matches!(question.wanted, Wanted::Since(_));
-        let outcome = match self.answer_here(&question).await {
+        let is_since = matches!(request.kind, LogQueryKind::Since(_));
+        let outcome = match self.query_locally(&request).await {
             // All operations here are earlier than the time, so the one that is looked for has not arrived yet.
-            Ok(part) if is_since && part.through == question.to && question.to < asked => Some(behind),
+            Ok(part) if is_since && part.through == request.to && request.to < asked => Some(behind),
             Ok(part) => Some(Outcome::Part(part.encode())),
-            Err(Missing::Gone { first }) => Some(Outcome::FirstIndex(first.0)),
-            Err(Missing::Damaged | Missing::Failed) => None,
+            Err(LogQueryError::Gone { first }) => Some(Outcome::FirstIndex(first.0)),
+            Err(LogQueryError::Damaged | LogQueryError::Failed) => None,
         };
         Some(HistoryAnswer { outcome })
     }
 
-    /// Takes the answer that the node has got from the other members for the question with this ID.
-    pub(in crate::runtime) fn deliver(&self, id: u64, answer: HistoryAnswer) {
-        self.members.deliver(id, answer);
+    /// Takes the response that the node has got from the other members for the query with this ID.
+    pub(in crate::runtime) fn deliver(&self, id: u64, response: HistoryAnswer) {
+        self.members.deliver(id, response);
     }
 
-    async fn count_due(&self, question: Question, due_through: UnixMicros) -> Result<Found, Missing> {
+    async fn count_due(
+        &self,
+        request: ConsumerLogQuery,
+        due_through: UnixMicros,
+    ) -> Result<Found, LogQueryError> {
         let later = UnixMicros(due_through.0.saturating_add(1));
-        let first_scheduled = match self.first_since(later, question.to).await {
+        let first_scheduled = match self.first_since(later, request.to).await {
             // No operation that is kept is due.
-            Err(Missing::Gone { first }) if first <= question.from => first,
+            Err(LogQueryError::Gone { first }) if first <= request.from => first,
             found => found?,
         };
-        let through = first_scheduled.max(question.from) - 1;
+        let through = first_scheduled.max(request.from) - 1;
         let count = self
-            .count_without_stubs(Question {
+            .count_without_tombstones(ConsumerLogQuery {
                 to: through,
-                ..question
+                ..request
             })
             .await?;
         Ok(Found::Due { count, through })
     }
 
-    async fn count_without_stubs(&self, question: Question) -> Result<u64, Missing> {
+    async fn count_without_tombstones(&self, request: ConsumerLogQuery) -> Result<u64, LogQueryError> {
         let last_erasure = *self.erasures().borrow();
-        let earlier = Question {
-            to: question.to.min(last_erasure),
-            ..question.clone()
+        let earlier = ConsumerLogQuery {
+            to: request.to.min(last_erasure),
+            ..request.clone()
         };
-        let later = Question {
-            from: question.from.max(last_erasure + 1),
-            ..question
+        let later = ConsumerLogQuery {
+            from: request.from.max(last_erasure + 1),
+            ..request
         };
         let mut count = self.count_all(earlier.clone()).await?;
         if (1..=RECOUNTED_MAX).contains(&count) {
-            let wanted = Wanted::Operations(RECOUNT_BYTES);
-            count = self.count_all(Question { wanted, ..earlier }).await?;
+            let kind = LogQueryKind::Operations(RECOUNT_BYTES);
+            count = self.count_all(ConsumerLogQuery { kind, ..earlier }).await?;
         }
         Ok(count + self.count_all(later).await?)
     }
 
-    async fn count_all(&self, mut question: Question) -> Result<u64, Missing> {
+    async fn count_all(&self, mut request: ConsumerLogQuery) -> Result<u64, LogQueryError> {
         let mut count = 0;
-        while question.from <= question.to {
-            let part = self.answer(&question).await?;
+        while request.from <= request.to {
+            let part = self.query(&request).await?;
             count += part.count + part.operations.len() as u64;
-            question.from = part.through + 1;
+            request.from = part.through + 1;
         }
         Ok(count)
     }
 
-    /// Waits until the whole range is committed here, and then answers one step of it. The answer may end before `question.to`: its
+    /// Waits until the whole range is committed here, and then runs one step of the query. The response may end before the range does: its
     /// `through` says where.
-    async fn answer(&self, question: &Question) -> Result<Part, Missing> {
+    async fn query(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
         let mut commits = self.commits();
-        let is_committed = commits.wait_for(|commit| *commit >= question.to).await.is_ok();
+        let is_committed = commits.wait_for(|commit| *commit >= request.to).await.is_ok();
         if !is_committed {
-            return Err(Missing::Failed);
+            return Err(LogQueryError::Failed);
         }
-        let own = self.answer_here(question).await;
-        self.ask_members_if_gone(own, question).await
+        let own = self.query_locally(request).await;
+        self.query_members_if_gone(own, request).await
     }
 
-    /// Returns the `own` answer, unless it says that this log has dropped the start of the range. Then it asks the other members for that.
-    async fn ask_members_if_gone(
+    /// Returns the `own` result, unless it says that this log has dropped the start of the range. Then it queries the other members for
+    /// that.
+    async fn query_members_if_gone(
         &self,
-        own: Result<Part, Missing>,
-        question: &Question,
-    ) -> Result<Part, Missing> {
-        let Err(Missing::Gone { first }) = own else {
+        own: Result<LogQueryResponse, LogQueryError>,
+        request: &ConsumerLogQuery,
+    ) -> Result<LogQueryResponse, LogQueryError> {
+        let Err(LogQueryError::Gone { first }) = own else {
             return own;
         };
-        let question = Question {
-            to: question.to.min(first - 1),
-            ..question.clone()
+        let request = ConsumerLogQuery {
+            to: request.to.min(first - 1),
+            ..request.clone()
         };
-        let answer = self.members.ask(question.encode()).await;
-        match answer.and_then(|answer| answer.outcome).ok_or(Missing::Failed)? {
+        let response = self.members.query(request.encode()).await;
+        match response
+            .and_then(|response| response.outcome)
+            .ok_or(LogQueryError::Failed)?
+        {
             Outcome::Part(part) => {
                 self.member_reads.inc();
-                Part::decode(&part, &question).ok_or(Missing::Failed)
+                LogQueryResponse::decode(&part, &request).ok_or(LogQueryError::Failed)
             }
             Outcome::FirstIndex(other) => {
                 // No member has the start. The next operation that anybody keeps is either here or at another member.
-                let other = Some(OperationIndex(other)).filter(|other| *other > question.from);
+                let other = Some(OperationIndex(other)).filter(|other| *other > request.from);
                 let first = other.map_or(first, |other| other.min(first));
-                Err(Missing::Gone { first })
+                Err(LogQueryError::Gone { first })
             }
         }
     }
 
-    /// Answers from this log alone. The range has to be committed here.
-    async fn answer_here(&self, question: &Question) -> Result<Part, Missing> {
-        let Question { from, to, .. } = *question;
-        match question.wanted {
-            Wanted::Operations(bytes_max) => {
+    /// Runs a query on this log alone. The range has to be committed here.
+    async fn query_locally(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
+        let ConsumerLogQuery { from, to, .. } = *request;
+        match request.kind {
+            LogQueryKind::Operations(bytes_max) => {
                 // With a limit, the index does not search for more matches than a result can hold.
                 let limit = Some((bytes_max / WEIGHT_MIN + 1) as u64);
                 let mut cursor = self
                     .reader
-                    .read(from, filter_of(&question.selection)?)
+                    .read(from, filter_of(&request.selection)?)
                     .until(to, limit);
-                self.collect(&mut cursor, question, bytes_max).await
+                self.collect(&mut cursor, request, bytes_max).await
             }
-            Wanted::Count => self.count(question).await,
-            Wanted::Since(time) => {
+            LogQueryKind::Count => self.count(request).await,
+            LogQueryKind::Since(time) => {
                 let _slot = self.reads.acquire().await;
-                Ok(Part {
+                Ok(LogQueryResponse {
                     through: self.reader.first_since(time, to).await? - 1,
-                    ..Part::default()
+                    ..LogQueryResponse::default()
                 })
             }
         }
     }
 
-    /// Answers a scan that has no end. It reads the operations that are already committed, and if none of them matches, it sleeps until a
+    /// Serves a scan that has no end. It reads the operations that are already committed, and if none of them matches, it sleeps until a
     /// match is committed. A read with a filter is not woken by other operations.
-    async fn wait_for_match(&self, question: &Question, bytes_max: usize) -> Result<Part, Missing> {
-        let mut cursor = self.reader.read(question.from, filter_of(&question.selection)?);
+    async fn wait_for_match(
+        &self,
+        request: &ConsumerLogQuery,
+        bytes_max: usize,
+    ) -> Result<LogQueryResponse, LogQueryError> {
+        let mut cursor = self.reader.read(request.from, filter_of(&request.selection)?);
         let mut drops = self.reader.log().dropped();
         let mut has_dropped = false;
         drops.mark_unchanged();
         loop {
             if !cursor.is_idle() {
-                let part = self.collect(&mut cursor, question, bytes_max).await?;
+                let part = self.collect(&mut cursor, request, bytes_max).await?;
                 if !part.operations.is_empty() || !cursor.is_idle() {
                     return Ok(part);
                 }
             }
             // Retention is dropping operations, and only this cursor knows that none of them matches. The core has to learn that now, or
             // its next scan would begin among operations that are gone.
-            if has_dropped && cursor.next() > question.from {
-                return Ok(Part {
+            if has_dropped && cursor.next() > request.from {
+                return Ok(LogQueryResponse {
                     through: cursor.next() - 1,
-                    ..Part::default()
+                    ..LogQueryResponse::default()
                 });
             }
             tokio::select! {
                 woken = cursor.woken() => woken?,
                 changed = drops.changed() => {
-                    changed.map_err(|_| Missing::Failed)?;
+                    changed.map_err(|_| LogQueryError::Failed)?;
                     has_dropped = true;
                 }
             }
@@ -352,20 +364,20 @@ impl History {
     async fn collect(
         &self,
         cursor: &mut Cursor,
-        question: &Question,
+        request: &ConsumerLogQuery,
         bytes_max: usize,
-    ) -> Result<Part, Missing> {
+    ) -> Result<LogQueryResponse, LogQueryError> {
         let _slot = self.reads.acquire().await;
-        let mut selected = Selected {
-            selection: &question.selection,
+        let mut selected = SelectionCollector {
+            selection: &request.selection,
             operations: Vec::new(),
             bytes_left: bytes_max,
         };
         let collected = cursor.collect(&mut selected).await;
-        if cursor.next() <= question.from {
-            return Err(collected.err().map_or(Missing::Failed, Missing::from));
+        if cursor.next() <= request.from {
+            return Err(collected.err().map_or(LogQueryError::Failed, LogQueryError::from));
         }
-        Ok(Part {
+        Ok(LogQueryResponse {
             through: cursor.next() - 1,
             operations: selected.operations,
             count: 0,
@@ -374,11 +386,11 @@ impl History {
 
     /// Counts the selected operations in the beginning of the range. The index has no operations without a subject. If the selection
     /// includes those, the index counts the operations that are not selected, and they are subtracted.
-    async fn count(&self, question: &Question) -> Result<Part, Missing> {
+    async fn count(&self, request: &ConsumerLogQuery) -> Result<LogQueryResponse, LogQueryError> {
         let _slot = self.counts.acquire().await;
-        let filter = filter_of(&question.selection)?;
+        let filter = filter_of(&request.selection)?;
         let counts_unselected = filter.is_none();
-        let filter = match (filter, &question.selection) {
+        let filter = match (filter, &request.selection) {
             (Some(filter), _) => Some(filter),
             // The selection is the operations without a subject, so all that have one are unselected.
             (None, Selection::Subject(_)) => None,
@@ -387,10 +399,10 @@ impl History {
         };
         let (matches, through) = self
             .reader
-            .count_subjects(filter.as_ref(), question.from, question.to)
+            .count_subjects(filter.as_ref(), request.from, request.to)
             .await?;
-        let all = through.since(question.from) + 1;
-        Ok(Part {
+        let all = through.since(request.from) + 1;
+        Ok(LogQueryResponse {
             through,
             operations: Vec::new(),
             count: if counts_unselected { all - matches } else { matches },
@@ -399,11 +411,11 @@ impl History {
 }
 
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-fn filter_of(selection: &Selection) -> Result<Option<Filter>, Missing> {
+fn filter_of(selection: &Selection) -> Result<Option<Filter>, LogQueryError> {
     let filter = match selection {
         Selection::Filter(filter) => Filter::new(&filter.subjects, &filter.prefixes),
         Selection::Subject(subject) if subject.is_empty() => Ok(None),
         Selection::Subject(subject) => Filter::new(&[subject.to_string()], &[]),
     };
-    filter.map_err(|_| Missing::Failed)
+    filter.map_err(|_| LogQueryError::Failed)
 }

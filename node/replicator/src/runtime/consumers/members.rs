@@ -1,5 +1,5 @@
-//! Asks the replicators of other members. This replicator has neither their addresses nor credentials, so its node asks for it. The request
-//! goes out on the node's stream, and the node brings the answer with the call `DeliverHistory`.
+//! Queries the replicators of other members. This replicator has neither their addresses nor credentials, so its node acts as a proxy. The
+//! request goes out on the node's stream, and the node returns the response with the call `DeliverHistory`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,25 +12,25 @@ use tokio::time::timeout;
 
 /// Maximum number of requests at a time.
 const REQUESTS_MAX: usize = 8;
-/// Maximum time for an answer. It is longer than the node needs to ask first the member that answered last, and then the others.
-const ANSWER_MAX: Duration = Duration::from_secs(8);
+/// Maximum time for a response. It is longer than the node needs to query first the member that responded last, and then the others.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-type ToNode = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
+type NodeMessageSender = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 
 #[derive(Debug)]
-pub(super) struct Members {
-    state: Mutex<State>,
+pub(super) struct MemberQueryClient {
+    state: Mutex<MemberQueryState>,
     slots: Semaphore,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    node: Option<ToNode>,
-    /// The requests that wait, by ID. The IDs are random, so that an answer that is meant for an earlier process matches none.
+struct MemberQueryState {
+    node: Option<NodeMessageSender>,
+    /// The requests that wait, by ID. The IDs are random, so that a response that is meant for an earlier process matches none.
     waiting: HashMap<u64, oneshot::Sender<HistoryAnswer>>,
 }
 
-impl Members {
+impl MemberQueryClient {
     pub(super) fn new() -> Self {
         Self {
             state: Mutex::default(),
@@ -39,18 +39,18 @@ impl Members {
     }
 
     /// Takes the node's current stream. The requests on the previous one fail.
-    pub(super) fn connect(&self, node: Option<ToNode>) {
-        *self.state() = State {
+    pub(super) fn connect(&self, node: Option<NodeMessageSender>) {
+        *self.state() = MemberQueryState {
             node,
             waiting: HashMap::new(),
         };
     }
 
-    /// `None` if the node does not answer.
-    pub(super) async fn ask(&self, question: HistoryQuestion) -> Option<HistoryAnswer> {
+    /// `None` if the node does not respond.
+    pub(super) async fn query(&self, question: HistoryQuestion) -> Option<HistoryAnswer> {
         let _slot = self.slots.acquire().await.ok()?;
         let id = rand::random();
-        let (answer, answered) = oneshot::channel();
+        let (response, answered) = oneshot::channel();
         let request = HistoryRequest {
             id,
             question: Some(question),
@@ -61,20 +61,20 @@ impl Members {
             let node = state.node.as_ref()?;
             node.try_send(Ok(ReplicateLogResponse { message })).ok()?;
             // Forget the requests that have timed out or were abandoned.
-            state.waiting.retain(|_, answer| !answer.is_closed());
-            state.waiting.insert(id, answer);
+            state.waiting.retain(|_, response| !response.is_closed());
+            state.waiting.insert(id, response);
         }
-        timeout(ANSWER_MAX, answered).await.ok()?.ok()
+        timeout(RESPONSE_TIMEOUT, answered).await.ok()?.ok()
     }
 
-    pub(super) fn deliver(&self, id: u64, answer: HistoryAnswer) {
+    pub(super) fn deliver(&self, id: u64, response: HistoryAnswer) {
         if let Some(waiting) = self.state().waiting.remove(&id) {
-            // The read may have been given up.
-            let _ = waiting.send(answer);
+            // The read may have been abandoned.
+            let _ = waiting.send(response);
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MemberQueryState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,11 +18,11 @@ use raftlog_time::UnixMicros;
 const ACTIONS: [&str; 5] = ["ack", "nack", "park", "release", "extend"];
 
 /// Names and values of labels.
-type Labels<const N: usize> = [(&'static str, String); N];
-type Fraction = Gauge<f64, AtomicU64>;
+type MetricLabelPairs<const N: usize> = [(&'static str, String); N];
+type FloatGauge = Gauge<f64, AtomicU64>;
 
 raftlog_metrics::declare! {
-    pub(super) struct Totals {
+    pub(super) struct ConsumerTotalMetrics {
         /// Operations that this replicator has given to workers, including repeats
         pub(super) leased: Counter = "raftlog_consumer_leased_operations",
         /// Acknowledgements of workers, including those whose lease was lost, by action
@@ -41,48 +41,48 @@ raftlog_metrics::declare! {
 }
 
 raftlog_metrics::declare! {
-    struct PerConsumer {
+    struct PerConsumerMetrics {
         /// On the leader, by consumer: the operations up to this index are done, except those in open queues
-        position: Family<Labels<1>, Gauge> = "raftlog_consumer_position",
+        position: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_position",
         /// On the leader, by consumer: operations that are due and not done; absent until they are counted
-        pending: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_operations",
+        pending: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pending_operations",
         /// On the leader, by consumer: pending operations that are not in parked queues, for autoscalers; 0 while it is paused, and absent until they are counted
-        pending_unparked: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_unparked",
+        pending_unparked: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_pending_unparked",
         /// On the leader, by consumer: operations that wait for its delay; absent until they are counted
-        scheduled: Family<Labels<1>, Gauge> = "raftlog_consumer_scheduled",
+        scheduled: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_scheduled",
         /// On the leader, by consumer: 1 while it is paused
-        paused: Family<Labels<1>, Gauge> = "raftlog_consumer_paused",
+        paused: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_paused",
         /// On the leader, by consumer: the oldest pending operation; 0 if there is none
-        oldest_index: Family<Labels<1>, Gauge> = "raftlog_consumer_oldest_pending_index",
+        oldest_index: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_oldest_pending_index",
         /// On the leader, by consumer: how long the oldest pending operation has been due; 0 if there is none, and absent if its time is unknown
-        oldest_age: Family<Labels<1>, Fraction> = "raftlog_consumer_oldest_pending_age_seconds",
+        oldest_age: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_oldest_pending_age_seconds",
         /// On the leader, by consumer: open queues, by state `ready`, `leased`, `waiting` or `parked`
-        queues: Family<Labels<2>, Gauge> = "raftlog_consumer_queues",
+        queues: Family<MetricLabelPairs<2>, Gauge> = "raftlog_consumer_queues",
         /// On the leader, by consumer: queues that are not parked, and have failed attempts or an error, or wait for a worker that hangs
-        failing_queues: Family<Labels<1>, Gauge> = "raftlog_consumer_failing_queues",
+        failing_queues: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_failing_queues",
         /// On the leader, by consumer: pulls that wait for a lease
-        waiting_pulls: Family<Labels<1>, Gauge> = "raftlog_consumer_waiting_pulls",
+        waiting_pulls: Family<MetricLabelPairs<1>, Gauge> = "raftlog_consumer_waiting_pulls",
         /// On the leader, by consumer: time since the last pull, or since this leader serves the consumer; 0 while a pull waits
-        last_pull_age: Family<Labels<1>, Fraction> = "raftlog_consumer_last_pull_age_seconds",
+        last_pull_age: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_last_pull_age_seconds",
         /// On the leader, by consumer: 1 while it is stalled, by reason `OUT_OF_RANGE`, `CHUNK_DAMAGED` or `TOO_MANY_QUEUES`
-        stalled: Family<Labels<2>, Gauge> = "raftlog_consumer_stalled",
+        stalled: Family<MetricLabelPairs<2>, Gauge> = "raftlog_consumer_stalled",
         /// On the leader, by consumer: how near its oldest pending or scheduled operation is to the first retention limit, from 0 to 1, where it may be dropped; 0 with `--retain-all`
-        retention_used: Family<Labels<1>, Fraction> = "raftlog_consumer_retention_used_ratio",
+        retention_used: Family<MetricLabelPairs<1>, FloatGauge> = "raftlog_consumer_retention_used_ratio",
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Metrics {
-    pub(super) totals: Totals,
-    per_consumer: PerConsumer,
+pub(super) struct ConsumerMetrics {
+    pub(super) totals: ConsumerTotalMetrics,
+    per_consumer: PerConsumerMetrics,
     /// The names of the consumers that `per_consumer` has series for.
-    shown: Mutex<BTreeSet<String>>,
+    published: Mutex<BTreeSet<String>>,
 }
 
 /// The number of acknowledgements of each action in a request.
-pub(super) struct ActionCounts([u64; ACTIONS.len()]);
+pub(super) struct AckActionCounts([u64; ACTIONS.len()]);
 
-impl ActionCounts {
+impl AckActionCounts {
     pub(super) fn of(request: &Request) -> Self {
         let mut counts = [0; ACTIONS.len()];
         if let Request::Acknowledge(request) = request {
@@ -96,13 +96,13 @@ impl ActionCounts {
     }
 }
 
-impl Metrics {
+impl ConsumerMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         self.totals.register(registry);
         self.per_consumer.register(registry);
     }
 
-    pub(super) fn count_acknowledgements(&self, counts: &ActionCounts) {
+    pub(super) fn count_acknowledgements(&self, counts: &AckActionCounts) {
         for (action, count) in ACTIONS.into_iter().zip(counts.0) {
             if count > 0 {
                 self.totals
@@ -113,23 +113,24 @@ impl Metrics {
         }
     }
 
-    /// Shows exactly these consumers. The series of a consumer that stays are updated in place, because another scrape may be reading them.
-    pub(super) fn show(&self, consumers: Vec<Consumer>, now: UnixMicros) {
+    /// Publishes the metrics of exactly these consumers. The series of a consumer that stays are updated in place, because another scrape
+    /// may be reading them.
+    pub(super) fn publish(&self, consumers: Vec<Consumer>, now: UnixMicros) {
         let statuses: BTreeMap<_, _> = consumers.into_iter().map(|it| (it.name, it.status)).collect();
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.published.lock().unwrap_or_else(PoisonError::into_inner);
         for name in shown.iter().filter(|name| !statuses.contains_key(*name)) {
-            self.per_consumer.show(name, None, now);
+            self.per_consumer.publish(name, None, now);
         }
         for (name, status) in &statuses {
-            self.per_consumer.show(name, status.as_ref(), now);
+            self.per_consumer.publish(name, status.as_ref(), now);
         }
         *shown = statuses.into_keys().collect();
     }
 }
 
-impl PerConsumer {
+impl PerConsumerMetrics {
     /// Sets the series of a consumer, or removes them if there is no status.
-    fn show(&self, name: &str, status: Option<&ConsumerStatus>, now: UnixMicros) {
+    fn publish(&self, name: &str, status: Option<&ConsumerStatus>, now: UnixMicros) {
         let labels = [("consumer", name.to_owned())];
         let with = |label, value: &str| [("consumer", name.to_owned()), (label, value.to_owned())];
         for (family, value) in [

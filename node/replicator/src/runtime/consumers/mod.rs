@@ -1,15 +1,15 @@
 //! The runtime around the [core of consumers](raftlog_consumers).
 //!
 //! `task` owns the core, and gets its input as `events`. `calls` sends it the calls of clients, and the replicator's driver sends it the
-//! node's messages through a [`Link`]. Neither the driver nor retention ever waits for consumers. `history` carries out the core's reads. It
-//! turns each into a `question`, which this log answers, or else one of the other `members`.
+//! node's messages through a [`ConsumerControlLink`]. Neither the driver nor retention ever waits for consumers. `history` carries out the
+//! core's reads. It turns each into a `query`, which this log serves, or else one of the other `members`.
 
 mod calls;
 mod events;
 mod history;
 mod members;
 mod metrics;
-mod question;
+mod query;
 mod task;
 
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use raftlog_replicate_log::{ConsumersControl, ReplicatorStreamId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use super::handle::{Handle, ToNode};
-use events::{Event, EventSender, NodeStream};
-use history::History;
-use metrics::Metrics;
-use task::Task;
+use super::handle::{OutboundNodeChannels, ReplicatorCoreHandle};
+use events::{ConsumerEventSender, ConsumerTaskEvent, NodeStreamSenders};
+use history::ConsumerHistoryReader;
+use metrics::ConsumerMetrics;
+use task::ConsumerTask;
 
 /// Maximum number of the node's messages that wait for the task. The largest table is loaded in fewer parts than this.
 const CONTROLS_MAX: usize = 512;
@@ -40,31 +40,31 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EpochState {
     Awaited,
-    /// It may be handing over.
+    /// The epoch has begun. Its handover may be in progress.
     Begun,
-    /// The node has ended it at this time, usually because it leads no more.
+    /// The node has ended the epoch at this time, usually because it no longer leads.
     Ended(Instant),
 }
 
-/// The way to the consumers of this replicator, for its gRPC service and its metrics. The task shares it with them.
+/// The interface to the consumers of this replicator, for its gRPC service and its metrics. The task shares it with them.
 #[derive(Debug)]
 pub(super) struct ConsumerRuntime {
-    handle: Handle,
-    history: Arc<History>,
+    handle: ReplicatorCoreHandle,
+    history: Arc<ConsumerHistoryReader>,
     /// The number of queued events is bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two.
-    events: EventSender,
+    events: ConsumerEventSender,
     epoch: watch::Sender<EpochState>,
-    is_awaited: AtomicBool,
+    has_waiting_clients: AtomicBool,
     /// Has [`ARRIVING_CALLS_MAX`] permits.
     arriving: Arc<Semaphore>,
     last_call: AtomicU64,
-    metrics: Metrics,
+    metrics: ConsumerMetrics,
 }
 
 /// Passes the messages of the node's current stream to the task.
 #[derive(Debug)]
-pub(super) struct Link {
-    events: EventSender,
+pub(super) struct ConsumerControlLink {
+    events: ConsumerEventSender,
     /// Has [`CONTROLS_MAX`] permits.
     controls: Arc<Semaphore>,
     stream: Option<ReplicatorStreamId>,
@@ -76,13 +76,13 @@ impl ConsumerRuntime {
     /// Also returns the link for the driver, and the future of the task, which never ends.
     pub(super) fn new(
         node: NodeNumber,
-        handle: Handle,
+        handle: ReplicatorCoreHandle,
         reader: Arc<OperationReader>,
-    ) -> (Arc<Self>, Link, impl Future<Output = ()>) {
+    ) -> (Arc<Self>, ConsumerControlLink, impl Future<Output = ()>) {
         let (events, queue) = mpsc::unbounded_channel();
-        let metrics = Metrics::default();
+        let metrics = ConsumerMetrics::default();
         let (snapshot, snapshots) = watch::channel(OperationIndex(0));
-        let link = Link {
+        let link = ConsumerControlLink {
             events: events.clone(),
             controls: Arc::new(Semaphore::new(CONTROLS_MAX)),
             stream: None,
@@ -90,15 +90,18 @@ impl ConsumerRuntime {
         };
         let consumers = Arc::new(Self {
             handle,
-            history: Arc::new(History::new(reader, metrics.totals.member_reads.clone())),
+            history: Arc::new(ConsumerHistoryReader::new(
+                reader,
+                metrics.totals.member_reads.clone(),
+            )),
             events,
             epoch: watch::Sender::new(EpochState::Awaited),
-            is_awaited: AtomicBool::new(false),
+            has_waiting_clients: AtomicBool::new(false),
             arriving: Arc::new(Semaphore::new(ARRIVING_CALLS_MAX)),
             last_call: AtomicU64::new(0),
             metrics,
         });
-        let task = Task::new(node, Arc::clone(&consumers));
+        let task = ConsumerTask::new(node, Arc::clone(&consumers));
         (consumers, link, task.run(queue, snapshots))
     }
 
@@ -107,11 +110,11 @@ impl ConsumerRuntime {
     }
 
     /// Whether workers or clients wait for new operations.
-    pub(super) fn is_awaited(&self) -> bool {
-        self.is_awaited.load(Ordering::Acquire)
+    pub(super) fn has_waiting_clients(&self) -> bool {
+        self.has_waiting_clients.load(Ordering::Acquire)
     }
 
-    pub(super) fn history(&self) -> &History {
+    pub(super) fn history(&self) -> &ConsumerHistoryReader {
         &self.history
     }
 
@@ -120,7 +123,7 @@ impl ConsumerRuntime {
     pub(super) async fn stop(&self) {
         let (stopped, until_stopped) = oneshot::channel();
         // If the task has ended, this drops the sender, which ends the wait.
-        let _ = self.events.send(Event::Stop(stopped));
+        let _ = self.events.send(ConsumerTaskEvent::Stop(stopped));
         let _ = timeout(STOP_MAX, until_stopped).await;
     }
 
@@ -129,19 +132,19 @@ impl ConsumerRuntime {
     }
 }
 
-impl Link {
+impl ConsumerControlLink {
     /// Notes which stream of the node is the current one. Any change of the stream ends the epoch.
-    pub(super) fn follow(&mut self, current: Option<(ReplicatorStreamId, &ToNode)>) {
+    pub(super) fn set_stream(&mut self, current: Option<(ReplicatorStreamId, &OutboundNodeChannels)>) {
         let stream = current.map(|(stream, _)| stream);
         if self.stream != stream {
             self.stream = stream;
-            let node = current.map(|(_, to_node)| NodeStream {
+            let node = current.map(|(_, to_node)| NodeStreamSenders {
                 messages: to_node.messages.clone(),
                 checkpoint: to_node.checkpoint.clone(),
                 progress: to_node.progress.clone(),
             });
             // This fails only if the task has ended, and then the process ends too.
-            let _ = self.events.send(Event::Stream(node));
+            let _ = self.events.send(ConsumerTaskEvent::Stream(node));
         }
     }
 
@@ -151,11 +154,15 @@ impl Link {
 
     /// Passes on a message of the current stream, and ignores those of others. Returns false if too many messages wait. The caller then has
     /// to end the stream.
-    pub(super) fn pass(&self, stream: ReplicatorStreamId, control: ConsumersControl) -> bool {
+    pub(super) fn forward(&self, stream: ReplicatorStreamId, control: ConsumersControl) -> bool {
         if self.stream != Some(stream) {
             return true;
         }
         let slot = Arc::clone(&self.controls).try_acquire_owned();
-        slot.is_ok_and(|slot| self.events.send(Event::Control(control, slot)).is_ok())
+        slot.is_ok_and(|slot| {
+            self.events
+                .send(ConsumerTaskEvent::Control(control, slot))
+                .is_ok()
+        })
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::calls::{administrator, new_call};
-use super::events::{Caller, Event, NodeStream};
+use super::events::{ConsumerCallResponder, ConsumerTaskEvent, NodeStreamSenders};
 use super::metrics::gauge_value;
 use super::{ConsumerRuntime, EpochState};
 
@@ -28,19 +28,19 @@ use super::{ConsumerRuntime, EpochState};
 const BATCH_EVENTS: usize = 4_096;
 
 /// The generation of a read, and its number.
-type ReadId = (Generation, u64);
+type ConsumerReadId = (Generation, u64);
 
-pub(super) struct Task {
+pub(super) struct ConsumerTask {
     node: NodeNumber,
     core: ConsumerCore,
     shared: Arc<ConsumerRuntime>,
-    stream: Option<NodeStream>,
-    /// The calls that the core has taken, and not answered yet.
-    callers: HashMap<CallId, Caller>,
+    stream: Option<NodeStreamSenders>,
+    /// The calls that the core has accepted, and not responded to yet.
+    responders: HashMap<CallId, ConsumerCallResponder>,
     /// The reads whose results are needed. The core has at most a dozen for each consumer.
-    reads: BTreeMap<ReadId, (Read, AbortHandle)>,
+    reads: BTreeMap<ConsumerReadId, (Read, AbortHandle)>,
     /// The tasks that carry out the reads.
-    reading: JoinSet<(ReadId, Found)>,
+    reading: JoinSet<(ConsumerReadId, Found)>,
     last_read: u64,
     /// A part of the next table was invalid, so no epoch must begin from the other parts.
     is_table_invalid: bool,
@@ -50,14 +50,14 @@ pub(super) struct Task {
     stopped: Option<oneshot::Sender<()>>,
 }
 
-impl Task {
+impl ConsumerTask {
     pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
             core: ConsumerCore::new(Limits::default(), Planted::default(), rand::random()),
             shared,
             stream: None,
-            callers: HashMap::new(),
+            responders: HashMap::new(),
             reads: BTreeMap::new(),
             reading: JoinSet::new(),
             last_read: 0,
@@ -69,7 +69,7 @@ impl Task {
 
     pub(super) async fn run(
         mut self,
-        mut events: mpsc::UnboundedReceiver<Event>,
+        mut events: mpsc::UnboundedReceiver<ConsumerTaskEvent>,
         mut snapshots: watch::Receiver<OperationIndex>,
     ) {
         let commit = self.shared.history.commits();
@@ -80,26 +80,26 @@ impl Task {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
                 Ok(()) = erasures.changed() => {}
-                Some(event) = events.recv() => self.take_event(event),
-                Some(result) = self.reading.join_next() => self.take_result(result),
+                Some(event) = events.recv() => self.handle_event(event),
+                Some(result) = self.reading.join_next() => self.handle_read_result(result),
                 () = &mut timer, if deadline != MonotonicTime::NEVER => deadline = MonotonicTime::NEVER,
                 else => return,
             }
             while let Some(result) = self.reading.try_join_next() {
-                self.take_result(result);
+                self.handle_read_result(result);
             }
             for event in std::iter::from_fn(|| events.try_recv().ok()).take(BATCH_EVENTS) {
-                self.take_event(event);
+                self.handle_event(event);
             }
             let now = clock::now();
             let commit = *commit.borrow();
             self.core.erasure_committed(*erasures.borrow_and_update());
             for effect in self.core.poll(now, commit) {
-                self.carry_out(effect);
+                self.run_effect(effect);
             }
             self.publish();
             if let Some(stopped) = self.stopped.take_if(|_| self.core.has_stopped()) {
-                // The process may have given up.
+                // The process may have stopped waiting.
                 let _ = stopped.send(());
             }
             let next = self.core.deadline();
@@ -110,34 +110,35 @@ impl Task {
         }
     }
 
-    fn take_event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: ConsumerTaskEvent) {
         match event {
-            Event::Stream(stream) => {
+            ConsumerTaskEvent::Stream(stream) => {
                 self.control(ConsumersControl::End);
                 let messages = stream.as_ref().map(|stream| stream.messages.clone());
                 self.shared.history.members.connect(messages);
                 self.stream = stream;
             }
-            Event::Control(ConsumersControl::End, _slot) => {
+            ConsumerTaskEvent::Control(ConsumersControl::End, _slot) => {
                 self.control(ConsumersControl::End);
                 self.shared.epoch.send_replace(EpochState::Ended(Instant::now()));
             }
-            Event::Control(control, _slot) => self.control(control),
-            Event::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call) {
-                Intake::Taken => _ = self.callers.insert(id, caller),
-                Intake::StartNeeded(call) => caller.ask_for_start(call),
+            ConsumerTaskEvent::Control(control, _slot) => self.control(control),
+            ConsumerTaskEvent::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call)
+            {
+                Intake::Taken => _ = self.responders.insert(id, caller),
+                Intake::StartNeeded(call) => caller.request_start(call),
             },
-            Event::Release(request) => {
-                // The call has no caller, so its answer is discarded. An acknowledgement needs no commit index.
+            ConsumerTaskEvent::Release(request) => {
+                // The call has no responder, so its response is discarded. An acknowledgement needs no commit index.
                 let call = new_call(administrator(), Request::Acknowledge(request), OperationIndex(0));
                 self.core.call(clock::now(), self.shared.next_call(), *call);
             }
-            Event::Cancel(id) => {
-                if self.callers.remove(&id).is_some() {
+            ConsumerTaskEvent::Cancel(id) => {
+                if self.responders.remove(&id).is_some() {
                     self.core.cancel(id);
                 }
             }
-            Event::Stop(stopped) => {
+            ConsumerTaskEvent::Stop(stopped) => {
                 self.core.stop();
                 self.stopped = Some(stopped);
             }
@@ -179,7 +180,7 @@ impl Task {
         }
     }
 
-    fn take_result(&mut self, result: Result<(ReadId, Found), JoinError>) {
+    fn handle_read_result(&mut self, result: Result<(ConsumerReadId, Found), JoinError>) {
         match result.map_err(JoinError::try_into_panic) {
             Ok((id, found)) => {
                 if let Some((read, _)) = self.reads.remove(&id) {
@@ -191,15 +192,15 @@ impl Task {
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn run_effect(&mut self, effect: Effect) {
         match effect {
-            Effect::Answer(id, answer) => {
-                if let Ok(Response::Pull(pulled)) = &answer {
+            Effect::Answer(id, response) => {
+                if let Ok(Response::Pull(pulled)) = &response {
                     let operations = pulled.leases.iter().map(|lease| lease.operations.len() as u64);
                     self.shared.metrics.totals.leased.inc_by(operations.sum());
                 }
-                if let Some(caller) = self.callers.remove(&id) {
-                    caller.answer(answer, &self.shared.events);
+                if let Some(caller) = self.responders.remove(&id) {
+                    caller.respond(response, &self.shared.events);
                 }
             }
             Effect::Read(read) => {
@@ -232,7 +233,7 @@ impl Task {
     }
 
     fn abort_reads(&mut self, generation: Generation, is_needless: impl Fn(&Read) -> bool) {
-        let all: RangeInclusive<ReadId> = (generation, 0)..=(generation, u64::MAX);
+        let all: RangeInclusive<ConsumerReadId> = (generation, 0)..=(generation, u64::MAX);
         for (_, (_, task)) in self.reads.extract_if(all, |_, (read, _)| is_needless(read)) {
             task.abort();
         }
@@ -242,15 +243,15 @@ impl Task {
     fn publish(&self) {
         let metrics = &self.shared.metrics.totals;
         metrics.cached_bytes.set(gauge_value(self.core.cached_bytes()));
-        metrics.calls.set(gauge_value(self.callers.len()));
+        metrics.calls.set(gauge_value(self.responders.len()));
         metrics.reads.set(gauge_value(self.reads.len()));
         let is_awaited = self.core.is_awaited();
-        let was_awaited = self.shared.is_awaited.swap(is_awaited, Ordering::AcqRel);
+        let was_awaited = self.shared.has_waiting_clients.swap(is_awaited, Ordering::AcqRel);
         if is_awaited != was_awaited
             && let Some(stream) = &self.stream
         {
-            // Each report of progress carries `is_awaited` to the node, so the last report is sent again. The default value means that
-            // there has been no report yet.
+            // Each report of progress carries `has_waiting_clients` to the node, so the last report is sent again. The default value means
+            // that there has been no report yet.
             stream
                 .progress
                 .send_if_modified(|progress| *progress != ReplicatorProgress::default());

@@ -11,12 +11,12 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 ///
 /// A jump that lasts for [`JUMP_WAIT_MAX`] has corrected the clock. It has to be followed, because the next start goes by the wall clock
 /// again.
-pub(super) struct AgeClock {
+pub(super) struct RetentionAgeClock {
     ticks: Interval,
     trusted: TrustedTime,
 }
 
-impl AgeClock {
+impl RetentionAgeClock {
     pub(super) fn ticking(every: Duration) -> Self {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -26,7 +26,7 @@ impl AgeClock {
 }
 
 /// Waits for the next tick, and returns the time in milliseconds since 1970; never returns without a clock.
-pub(super) async fn next_tick(ages: &mut Option<AgeClock>) -> u64 {
+pub(super) async fn next_tick(ages: &mut Option<RetentionAgeClock>) -> u64 {
     let Some(ages) = ages else {
         return std::future::pending().await;
     };

@@ -11,21 +11,21 @@ use raftlog_replicate_log::ErasureProgress;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use crate::core::Event;
+use crate::core::ReplicatorCoreEvent;
 
 /// An erasure waits this long for others, because they can share its pass.
 const ERASURE_DELAY: Duration = Duration::from_mins(10);
 /// While operations are committed, a pass pauses this many times as long as it has worked, which leaves the CPU to the writers.
 const PAUSE_PER_WORK: u32 = 4;
 
-pub(in crate::runtime) struct Background {
+pub(in crate::runtime) struct ChunkBackgroundTasks {
     reader: Arc<OperationReader>,
     /// At most one task of each kind.
-    tasks: JoinSet<Result<Event, JoinError>>,
+    tasks: JoinSet<Result<ReplicatorCoreEvent, JoinError>>,
     has_timer: bool,
 }
 
-impl Background {
+impl ChunkBackgroundTasks {
     pub(in crate::runtime) fn new(reader: Arc<OperationReader>) -> Self {
         let mut background = Self {
             reader,
@@ -39,13 +39,14 @@ impl Background {
     fn check_chunks_in(&mut self, delay: Duration) {
         self.tasks.spawn(async move {
             sleep(delay).await;
-            Ok(Event::CheckChunks(clock::wall()))
+            Ok(ReplicatorCoreEvent::CheckChunks(clock::wall()))
         });
     }
 
     pub(super) fn compress(&mut self, work: Compression) {
         if !work.is_erasure() {
-            self.tasks.spawn_blocking(|| Ok(Event::Compressed(work.run())));
+            self.tasks
+                .spawn_blocking(|| Ok(ReplicatorCoreEvent::Compressed(work.run())));
             return;
         }
         let commit = self.reader.log().commit();
@@ -57,14 +58,14 @@ impl Background {
             if has_writers {
                 sleep(began.elapsed() * PAUSE_PER_WORK).await;
             }
-            Ok(Event::Compressed(compressed))
+            Ok(ReplicatorCoreEvent::Compressed(compressed))
         });
     }
 
     pub(super) fn search(&mut self, search: Search) {
         let reader = Arc::clone(&self.reader);
         self.tasks
-            .spawn(async move { Ok(Event::Searched(reader.search_chunks(&search).await)) });
+            .spawn(async move { Ok(ReplicatorCoreEvent::Searched(reader.search_chunks(&search).await)) });
     }
 
     /// Starts the timer if an erasure is not carried out.
@@ -74,17 +75,17 @@ impl Background {
             let last = self.reader.log().last_erasure();
             self.tasks.spawn(async move {
                 sleep(ERASURE_DELAY).await;
-                Ok(Event::EraseNow(*last.borrow()))
+                Ok(ReplicatorCoreEvent::EraseNow(*last.borrow()))
             });
         }
     }
 
     /// The result of the next task; `None` if none runs. This may be cancelled.
-    pub(super) async fn next(&mut self) -> Option<Result<Event, JoinError>> {
+    pub(super) async fn next(&mut self) -> Option<Result<ReplicatorCoreEvent, JoinError>> {
         let event = self.tasks.join_next().await?.flatten();
         match event {
-            Ok(Event::EraseNow(_)) => self.has_timer = false,
-            Ok(Event::CheckChunks(_)) => self.check_chunks_in(CHUNK_CHECK_INTERVAL),
+            Ok(ReplicatorCoreEvent::EraseNow(_)) => self.has_timer = false,
+            Ok(ReplicatorCoreEvent::CheckChunks(_)) => self.check_chunks_in(CHUNK_CHECK_INTERVAL),
             _ => {}
         }
         Some(event)

@@ -30,17 +30,20 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::config::Config;
+use super::config::ReplicatorConfig;
 use super::consumers;
 use super::grpc::wire;
-use super::handle::{Fetched, FromNode, Inbox, Request, ToNode};
-use super::telemetry::metrics::Metrics;
-use super::telemetry::story::{CommitLine, ReplicateLogLine};
-use crate::core::{
-    self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, ReplicatorStreamId,
+use super::handle::{
+    FetchResult, InboundNodeMessage, OutboundNodeChannels, ReplicatorCoreRequest, ReplicatorInbox,
 };
-use age_clock::{AgeClock, next_tick};
-pub(super) use background::Background;
+use super::telemetry::metrics::ReplicatorMetrics;
+use super::telemetry::trace_lines::{CommitLine, ReplicateLogLine};
+use crate::core::{
+    self, FetchId, ReadIndexError, ReadIndexId, ReplicatorCore, ReplicatorCoreEffect, ReplicatorCoreEvent,
+    ReplicatorNotice, ReplicatorStreamId,
+};
+use age_clock::{RetentionAgeClock, next_tick};
+pub(super) use background::ChunkBackgroundTasks;
 
 /// Maximum number of rounds that take further events before effects are carried out.
 const BATCH_EVENTS: usize = 64;
@@ -48,7 +51,7 @@ const BATCH_EVENTS: usize = 64;
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Rate-limited log lines.
-pub(super) struct Stories {
+pub(super) struct ReplicatorTraceLogs {
     pub(super) replicate_log: RateLimitedLog<ReplicateLogLine>,
     pub(super) commit: RateLimitedLog<CommitLine>,
 }
@@ -62,24 +65,24 @@ pub(super) struct DiskChannels {
 }
 
 /// The core, and everything that its effects act on.
-pub(super) struct Driver {
-    core: Replicator,
-    inbox: Inbox,
+pub(super) struct ReplicatorDriver {
+    core: ReplicatorCore,
+    inbox: ReplicatorInbox,
     disk: DiskChannels,
 
     executor: Executor,
-    consumers: consumers::Link,
+    consumers: consumers::ConsumerControlLink,
     /// The task that sends a snapshot to the node.
-    sending: Option<AbortHandle>,
-    background: Background,
-    stories: Stories,
-    metrics: Metrics,
+    snapshot_task: Option<AbortHandle>,
+    background: ChunkBackgroundTasks,
+    trace_logs: ReplicatorTraceLogs,
+    metrics: ReplicatorMetrics,
     node: u32,
     data_dir: PathBuf,
-    streams: BTreeMap<ReplicatorStreamId, ToNode>,
+    streams: BTreeMap<ReplicatorStreamId, OutboundNodeChannels>,
     /// The latest progress, until it is sent.
     progress: Option<(ReplicatorStreamId, ReplicatorProgress)>,
-    fetches: BTreeMap<FetchId, oneshot::Sender<Fetched>>,
+    fetches: BTreeMap<FetchId, oneshot::Sender<FetchResult>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
     /// The calls that wait for a listing of the chunks.
     listings: Vec<oneshot::Sender<()>>,
@@ -87,24 +90,24 @@ pub(super) struct Driver {
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
     /// Ticks for the age of operations, if there is a limit for it.
-    ticks: Option<AgeClock>,
+    ticks: Option<RetentionAgeClock>,
     /// Only the promise to the node makes the replicator keep every operation.
     is_bound_by_promise: bool,
     end: Option<anyhow::Result<()>>,
 }
 
-impl Driver {
+impl ReplicatorDriver {
     #[expect(clippy::too_many_arguments, reason = "they are the parts of the process")]
     pub(super) fn new(
-        config: &Config,
-        core: Replicator,
-        inbox: Inbox,
+        config: &ReplicatorConfig,
+        core: ReplicatorCore,
+        inbox: ReplicatorInbox,
         disk: DiskChannels,
         executor: Executor,
-        consumers: consumers::Link,
-        background: Background,
-        stories: Stories,
-        metrics: Metrics,
+        consumers: consumers::ConsumerControlLink,
+        background: ChunkBackgroundTasks,
+        trace_logs: ReplicatorTraceLogs,
+        metrics: ReplicatorMetrics,
     ) -> Self {
         let position = core.position();
         Self {
@@ -114,9 +117,9 @@ impl Driver {
             disk,
             executor,
             consumers,
-            sending: None,
+            snapshot_task: None,
             background,
-            stories,
+            trace_logs,
             metrics,
             node: config.node,
             data_dir: config.data_dir.clone(),
@@ -128,7 +131,7 @@ impl Driver {
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
-            ticks: config.retention.tick_interval().map(AgeClock::ticking),
+            ticks: config.retention.tick_interval().map(RetentionAgeClock::ticking),
             end: None,
         }
     }
@@ -139,42 +142,42 @@ impl Driver {
         tokio::pin!(stop_deadline);
         let mut stopping = false;
         loop {
-            self.carry_out();
+            self.run_effects();
             self.warn_when_promise_ends();
             if let Some(end) = self.end.take() {
-                self.stories.replicate_log.flush();
-                self.stories.commit.flush();
+                self.trace_logs.replicate_log.flush();
+                self.trace_logs.commit.flush();
                 return end;
             }
             tokio::select! {
                 completion = self.disk.completions.recv() => match completion {
-                    Some((id, outcome)) => self.core.handle(Event::Disk(id, outcome)),
+                    Some((id, outcome)) => self.core.handle(ReplicatorCoreEvent::Disk(id, outcome)),
                     None => return Err(anyhow!("the disk thread ended")),
                 },
                 Some(event) = self.background.next() => self.core.handle(event?),
                 Ok(()) = self.disk.space.changed() => {
                     let bytes = self.disk.space.borrow_and_update().free_bytes;
-                    self.core.handle(Event::FreeSpace { bytes });
+                    self.core.handle(ReplicatorCoreEvent::FreeSpace { bytes });
                 }
                 () = self.executor.follow(&mut self.core, stopping) => {}
-                Some(request) = self.inbox.requests.recv() => self.take_request(request),
-                Some(message) = self.inbox.feed.recv(), if self.core.takes_feed() => self.take_from_node(message),
+                Some(request) = self.inbox.requests.recv() => self.handle_request(request),
+                Some(message) = self.inbox.feed.recv(), if self.core.accepts_feed() => self.handle_node_message(message),
                 () = &mut self.wake, if self.wake_set => {
                     self.wake_set = false;
-                    self.core.handle(Event::Wake);
+                    self.core.handle(ReplicatorCoreEvent::Wake);
                 }
-                unix_millis = next_tick(&mut self.ticks) => self.core.handle(Event::Tick { unix_millis }),
+                unix_millis = next_tick(&mut self.ticks) => self.core.handle(ReplicatorCoreEvent::Tick { unix_millis }),
                 () = stop.cancelled(), if !stopping => {
                     stopping = true;
                     stop_deadline.as_mut().reset(Instant::now() + STOP_MAX);
-                    self.core.handle(Event::Stop);
+                    self.core.handle(ReplicatorCoreEvent::Stop);
                 }
                 () = &mut stop_deadline, if stopping => {
                     warn!("Node {}: stopping without waiting any longer for the executor or the disk", self.node);
                     self.end = Some(Ok(()));
                 }
             }
-            self.take_more();
+            self.drain_queued_events();
         }
     }
 
@@ -186,22 +189,22 @@ impl Driver {
     }
 
     /// Takes further events that are already queued, so that the core handles many at a time.
-    fn take_more(&mut self) {
+    fn drain_queued_events(&mut self) {
         self.executor.take_queued(&mut self.core);
         for _ in 0..BATCH_EVENTS {
             let mut has_taken = false;
             if let Ok((id, outcome)) = self.disk.completions.try_recv() {
-                self.core.handle(Event::Disk(id, outcome));
+                self.core.handle(ReplicatorCoreEvent::Disk(id, outcome));
                 has_taken = true;
             }
             if let Ok(request) = self.inbox.requests.try_recv() {
-                self.take_request(request);
+                self.handle_request(request);
                 has_taken = true;
             }
-            if self.core.takes_feed()
+            if self.core.accepts_feed()
                 && let Ok(message) = self.inbox.feed.try_recv()
             {
-                self.take_from_node(message);
+                self.handle_node_message(message);
                 has_taken = true;
             }
             if !has_taken {
@@ -229,30 +232,30 @@ impl Driver {
     }
 
     /// Sends nodes the results that they wait for, as far as the operations are executed.
-    fn answer_results(&mut self) {
+    fn send_results(&mut self) {
         let wanted = self
             .streams
             .iter_mut()
-            .map(|(stream, to_node)| (*stream, &mut to_node.wanted));
+            .map(|(stream, to_node)| (*stream, &mut to_node.wanted_results));
         for (stream, results) in self.executor.answers(wanted, &self.core) {
             let message = FromReplicator::Results(results).encode();
             if let Some(to_node) = self.streams.get(&stream)
                 && to_node.results.try_send(Ok(message)).is_err()
             {
-                self.refuse(stream, "the node does not read its results");
+                self.reject(stream, "the node does not read its results");
             }
         }
     }
 
-    fn refuse(&mut self, stream: ReplicatorStreamId, why: &str) {
-        self.core.handle(Event::NodeClosed { stream });
+    fn reject(&mut self, stream: ReplicatorStreamId, why: &str) {
+        self.core.handle(ReplicatorCoreEvent::NodeClosed { stream });
         self.end_stream(stream, wire::invalid(why));
     }
 
-    fn take_request(&mut self, request: Request) {
+    fn handle_request(&mut self, request: ReplicatorCoreRequest) {
         self.last_id += 1;
         match request {
-            Request::Open {
+            ReplicatorCoreRequest::Open {
                 stream,
                 hello,
                 to_node,
@@ -265,64 +268,70 @@ impl Driver {
                          executed here until it is upgraded"
                     );
                 }
-                self.core.handle(Event::NodeOpened { stream, hello });
+                self.core
+                    .handle(ReplicatorCoreEvent::NodeOpened { stream, hello });
                 if self.core.stream() == Some(stream) {
-                    publish(&self.inbox.node_refuses_erasure, to_node.refuses_erasure);
+                    publish(&self.inbox.node_rejects_erasure, to_node.rejects_erasure);
                 }
                 self.streams.insert(stream, to_node);
             }
-            Request::Close { stream } => {
+            ReplicatorCoreRequest::Close { stream } => {
                 self.streams.remove(&stream);
-                self.core.handle(Event::NodeClosed { stream });
+                self.core.handle(ReplicatorCoreEvent::NodeClosed { stream });
             }
-            Request::Fetch {
+            ReplicatorCoreRequest::Fetch {
                 from,
                 to,
                 bytes_max,
-                answer,
+                response,
             } => {
                 let id = FetchId(self.last_id);
-                self.fetches.insert(id, answer);
-                self.core.handle(Event::Fetch {
+                self.fetches.insert(id, response);
+                self.core.handle(ReplicatorCoreEvent::Fetch {
                     id,
                     from,
                     to,
                     bytes_max,
                 });
             }
-            Request::ReadIndex { answer } => {
+            ReplicatorCoreRequest::ReadIndex { response } => {
                 self.forget_abandoned_reads();
                 let id = ReadIndexId(self.last_id);
-                self.read_indexes.insert(id, answer);
-                self.core.handle(Event::ReadIndex { id });
+                self.read_indexes.insert(id, response);
+                self.core.handle(ReplicatorCoreEvent::ReadIndex { id });
             }
-            Request::EraseNow(erasure) => self.core.handle(Event::EraseNow(erasure)),
-            Request::Scrub { answer } => {
-                self.core.handle(Event::Scrub);
-                let _ = answer.send(self.core.status().scrubs);
+            ReplicatorCoreRequest::EraseNow(erasure) => {
+                self.core.handle(ReplicatorCoreEvent::EraseNow(erasure))
             }
-            Request::ListChunks { done } => {
+            ReplicatorCoreRequest::Scrub { response } => {
+                self.core.handle(ReplicatorCoreEvent::Scrub);
+                let _ = response.send(self.core.status().scrubs);
+            }
+            ReplicatorCoreRequest::ListChunks { done } => {
                 self.listings.retain(|call| !call.is_closed());
                 self.listings.push(done);
-                self.core.handle(Event::ListChunks);
+                self.core.handle(ReplicatorCoreEvent::ListChunks);
             }
-            Request::ListParked {
+            ReplicatorCoreRequest::ListParked {
                 selection,
                 after,
                 limit,
-                answer,
+                response,
             } => {
                 // The caller may have disconnected.
-                let _ = answer.send(
-                    self.core
-                        .parking()
-                        .page(&selection, after, limit, self.core.executed()),
-                );
+                let _ = response.send(self.core.parking().page(
+                    &selection,
+                    after,
+                    limit,
+                    self.core.executed(),
+                ));
             }
-            Request::Command { command, answer } => self.executor.command(command, answer, &mut self.core),
-            Request::RetentionUsed { operations, answer } => {
+            ReplicatorCoreRequest::Command { command, response } => {
+                self.executor.command(command, response, &mut self.core)
+            }
+            ReplicatorCoreRequest::RetentionUsed { operations, response } => {
                 let used = |(index, age)| self.core.retention_used(index, age);
-                let _ = answer.send(operations.into_iter().map(used).collect());
+                let _ = response.send(operations.into_iter().map(used).collect());
             }
         }
     }
@@ -330,15 +339,15 @@ impl Driver {
     /// Removes reads whose clients no longer wait.
     fn forget_abandoned_reads(&mut self) {
         let core = &mut self.core;
-        self.read_indexes.retain(|id, answer| {
-            if answer.is_closed() {
-                core.handle(Event::ReadIndexAbandoned { id: *id });
+        self.read_indexes.retain(|id, response| {
+            if response.is_closed() {
+                core.handle(ReplicatorCoreEvent::ReadIndexAbandoned { id: *id });
             }
-            !answer.is_closed()
+            !response.is_closed()
         });
     }
 
-    fn take_from_node(&mut self, FromNode { stream, message }: FromNode) {
+    fn handle_node_message(&mut self, InboundNodeMessage { stream, message }: InboundNodeMessage) {
         match &message {
             ToReplicator::Feed { operations, .. } => self.inbox.look_for_subjects(operations),
             ToReplicator::Copied(copied)
@@ -348,7 +357,7 @@ impl Driver {
                     .borrow()
                     .is_none_or(|first| copied.first < first) =>
             {
-                // The core refuses an invalid copy.
+                // The core rejects an invalid copy.
                 self.inbox.look_for_subjects(&copied.unpack().unwrap_or_default());
             }
             _ => {}
@@ -356,33 +365,36 @@ impl Driver {
         match (message, self.streams.get_mut(&stream)) {
             (ToReplicator::ResultsWanted { mut indexes }, Some(to_node)) => {
                 let outdated = indexes.extract_if(.., |index| self.core.parking().may_be_outdated(*index));
-                to_node.wanted.postpone(outdated);
-                if !to_node.wanted.add(indexes) {
-                    self.refuse(stream, "the node waits for too many results");
+                to_node.wanted_results.postpone(outdated);
+                if !to_node.wanted_results.add(indexes) {
+                    self.reject(stream, "the node waits for too many results");
                 }
             }
             (message @ ToReplicator::Leading(_), Some(to_node)) => {
-                to_node.wanted.take_up_postponed();
-                self.core.handle(Event::Received { stream, message });
+                to_node.wanted_results.take_up_postponed();
+                self.core
+                    .handle(ReplicatorCoreEvent::Received { stream, message });
             }
             (ToReplicator::Consumers(control), _) => {
-                self.show_stream_to_consumers();
-                if !self.consumers.pass(stream, control) {
-                    self.refuse(stream, "too many messages about consumers are pending");
+                self.update_consumer_stream();
+                if !self.consumers.forward(stream, control) {
+                    self.reject(stream, "too many messages about consumers are pending");
                 }
             }
-            (message, _) => self.core.handle(Event::Received { stream, message }),
+            (message, _) => self
+                .core
+                .handle(ReplicatorCoreEvent::Received { stream, message }),
         }
     }
 
-    fn show_stream_to_consumers(&mut self) {
+    fn update_consumer_stream(&mut self) {
         let current = self.core.stream();
         self.consumers
-            .follow(current.and_then(|stream| Some((stream, self.streams.get(&stream)?))));
+            .set_stream(current.and_then(|stream| Some((stream, self.streams.get(&stream)?))));
     }
 
     /// Carries out effects until there are none.
-    fn carry_out(&mut self) {
+    fn run_effects(&mut self) {
         // Caches have to learn of an erasure before anybody learns of its commit.
         let erasure = self.core.erasure();
         publish(&self.inbox.last_erasure, erasure.last);
@@ -399,12 +411,12 @@ impl Driver {
             // The executor reads the cluster when it reconnects or gets its first operations.
             publish(&self.inbox.cluster, self.core.cluster());
             for effect in effects {
-                self.act(effect);
+                self.run_effect(effect);
             }
         }
         self.send_progress();
-        self.answer_results();
-        self.show_stream_to_consumers();
+        self.send_results();
+        self.update_consumer_stream();
         self.publish();
         if !self.listings.is_empty() && !self.core.is_listing_chunks() {
             for call in self.listings.drain(..) {
@@ -413,30 +425,30 @@ impl Driver {
         }
     }
 
-    fn act(&mut self, effect: Effect) {
+    fn run_effect(&mut self, effect: ReplicatorCoreEffect) {
         match effect {
-            Effect::Disk(id, op) => {
+            ReplicatorCoreEffect::Disk(id, op) => {
                 // The driver need not wait: the queue holds as many operations as the core allows.
                 if let Err(error) = self.disk.operations.try_send((id, op)) {
                     self.end = Some(Err(anyhow!("the disk's thread takes no operations: {error}")));
                 }
             }
-            Effect::Compress(work) => self.background.compress(work),
-            Effect::Search(search) => self.background.search(search),
-            Effect::Position(stream, position) => {
+            ReplicatorCoreEffect::Compress(work) => self.background.compress(work),
+            ReplicatorCoreEffect::Search(search) => self.background.search(search),
+            ReplicatorCoreEffect::Position(stream, position) => {
                 self.send_to_node(stream, FromReplicator::Position(position));
                 self.send_executor_status();
             }
-            Effect::Progress(stream, progress) => {
+            ReplicatorCoreEffect::Progress(stream, progress) => {
                 self.progress = Some((stream, progress));
                 self.send_progress();
             }
-            Effect::Snapshot(stream, snapshot) => {
+            ReplicatorCoreEffect::Snapshot(stream, snapshot) => {
                 self.consumers.snapshot_taken(snapshot.position.index);
                 if let Some(to_node) = self.streams.get(&stream) {
                     // Only the latest snapshot matters.
-                    self.sending.take().inspect(AbortHandle::abort);
-                    self.sending = snapshot_chunks::send(
+                    self.snapshot_task.take().inspect(AbortHandle::abort);
+                    self.snapshot_task = snapshot_chunks::send(
                         snapshot,
                         self.executor.take_spool(),
                         &self.data_dir,
@@ -445,73 +457,76 @@ impl Driver {
                     self.metrics.snapshots_taken.inc();
                 }
             }
-            Effect::Parking(stream, report) => {
+            ReplicatorCoreEffect::Parking(stream, report) => {
                 if let Some(to_node) = self.streams.get(&stream) {
                     to_node.parking.send_replace(Some(report));
                 }
             }
-            Effect::Outputs(stream, outputs) => {
+            ReplicatorCoreEffect::Outputs(stream, outputs) => {
                 if !self.send_to_node(stream, FromReplicator::Outputs(outputs)) {
-                    self.refuse(stream, "the node does not read its outputs");
+                    self.reject(stream, "the node does not read its outputs");
                 }
             }
-            Effect::Executor(order) => {
+            ReplicatorCoreEffect::Executor(order) => {
                 if let Err(error) = self.executor.carry_out(order, &self.core) {
                     self.end = Some(Err(error));
                 }
             }
-            Effect::AskReadIndex(stream, id) => {
+            ReplicatorCoreEffect::RequestReadIndex(stream, id) => {
                 if !self.send_to_node(stream, FromReplicator::ReadIndex { id: id.0 }) {
                     // The request was not sent, so the read fails as it would if the node knew no leader.
                     let message = ToReplicator::ReadIndexResponse {
                         id: id.0,
                         index: None,
                     };
-                    self.core.handle(Event::Received { stream, message });
+                    self.core
+                        .handle(ReplicatorCoreEvent::Received { stream, message });
                 }
             }
-            Effect::Query {
+            ReplicatorCoreEffect::Query {
                 stream,
                 id,
                 executed,
                 query,
-            } => self.ask_executor(stream, id, executed, query),
-            Effect::Close(stream, refusal) => self.end_stream(stream, wire::refused(&refusal)),
+            } => self.query_executor(stream, id, executed, query),
+            ReplicatorCoreEffect::Close(stream, rejection) => {
+                self.end_stream(stream, wire::rejected(&rejection))
+            }
 
-            Effect::Story(core::Story::Replicated { from }) => {
-                self.stories.replicate_log.log(ReplicateLogLine {
+            ReplicatorCoreEffect::Trace(core::ReplicatorTraceLine::Replicated { from }) => {
+                self.trace_logs.replicate_log.log(ReplicateLogLine {
                     node: self.node,
                     from,
                 });
             }
-            Effect::Story(core::Story::Committed { commit, total }) => {
-                self.stories.commit.log(CommitLine {
+            ReplicatorCoreEffect::Trace(core::ReplicatorTraceLine::Committed { commit, total }) => {
+                self.trace_logs.commit.log(CommitLine {
                     node: self.node,
                     commit,
                     total,
                 });
             }
-            Effect::Fetched { id, result, commit } => {
-                if let Some(answer) = self.fetches.remove(&id) {
+            ReplicatorCoreEffect::Fetched { id, result, commit } => {
+                if let Some(response) = self.fetches.remove(&id) {
                     // The client may have disconnected.
-                    let _ = answer.send(result.map(|operations| (operations, commit)));
+                    let _ = response.send(result.map(|operations| (operations, commit)));
                 }
             }
-            Effect::ReadIndexReady(id, result) => {
-                if let Some(answer) = self.read_indexes.remove(&id) {
-                    let _ = answer.send(result);
+            ReplicatorCoreEffect::ReadIndexReady(id, result) => {
+                if let Some(response) = self.read_indexes.remove(&id) {
+                    let _ = response.send(result);
                 }
             }
-            Effect::WakeIn(delay) => {
+            ReplicatorCoreEffect::WakeIn(delay) => {
                 self.wake.as_mut().reset(Instant::now() + delay);
                 self.wake_set = true;
             }
-            Effect::Notice(notice) => self.note(&notice),
-            Effect::Fatal(why) => self.end = Some(Err(anyhow!(why))),
-            Effect::Quarantine { cluster, why, fork } => {
+            ReplicatorCoreEffect::Notice(notice) => self.log_notice(&notice),
+            ReplicatorCoreEffect::Fatal(why) => self.end = Some(Err(anyhow!(why))),
+            ReplicatorCoreEffect::Quarantine { cluster, why, fork } => {
                 self.end = Some(Err(self.begin_quarantine(cluster, fork, why)));
             }
-            Effect::Stopped => self.end = Some(Ok(())),
+            ReplicatorCoreEffect::Stopped => self.end = Some(Ok(())),
         }
     }
 
@@ -532,8 +547,8 @@ impl Driver {
         }
     }
 
-    /// Passes a query to the executor, if there is room for the answer.
-    fn ask_executor(
+    /// Passes a query to the executor, if there is room for the response.
+    fn query_executor(
         &mut self,
         stream: ReplicatorStreamId,
         id: u64,
@@ -543,8 +558,8 @@ impl Driver {
         let Some(to_node) = self.streams.get(&stream) else {
             return;
         };
-        let Ok(slot) = to_node.answers.clone().try_reserve_owned() else {
-            return self.refuse(stream, "too many queries are pending");
+        let Ok(slot) = to_node.query_responses.clone().try_reserve_owned() else {
+            return self.reject(stream, "too many queries are pending");
         };
         self.executor.ask(Query {
             id,
@@ -562,8 +577,8 @@ impl Driver {
         }
     }
 
-    fn note(&self, notice: &Notice) {
-        if let Notice::Log(LogNotice::Restored { .. }) = notice {
+    fn log_notice(&self, notice: &ReplicatorNotice) {
+        if let ReplicatorNotice::Log(LogNotice::Restored { .. }) = notice {
             self.metrics.snapshots_restored.inc();
         }
         notices::log(notice);

@@ -4,35 +4,37 @@ use raftlog_executors::ExecutionNotice;
 use raftlog_history::LogNotice;
 use tracing::{error, info, warn};
 
-use crate::core::Notice;
+use crate::core::ReplicatorNotice;
 
-pub(super) fn log(notice: &Notice) {
+pub(super) fn log(notice: &ReplicatorNotice) {
     match *notice {
-        Notice::Paired { member, cluster, .. } => info!(%member, %cluster, "{notice}"),
-        Notice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
-        Notice::Waiting { until: index, .. }
-        | Notice::Log(
+        ReplicatorNotice::Paired { member, cluster, .. } => info!(%member, %cluster, "{notice}"),
+        ReplicatorNotice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
+        ReplicatorNotice::Waiting { until: index, .. }
+        | ReplicatorNotice::Log(
             LogNotice::Cut { from: index, .. }
             | LogNotice::Erased { through: index, .. }
             | LogNotice::Restored { index, .. }
             | LogNotice::Compacted { first: index, .. },
         )
-        | Notice::Execution(ExecutionNotice::ExecutorGoesOn { after: index, .. }) => {
+        | ReplicatorNotice::Execution(ExecutionNotice::ExecutorGoesOn { after: index, .. }) => {
             info!(index = index.0, "{notice}");
         }
-        Notice::Execution(ExecutionNotice::ExecutesForAll { term, after, .. }) => {
+        ReplicatorNotice::Execution(ExecutionNotice::ExecutesForAll { term, after, .. }) => {
             info!(term = term.0, index = after.0, "{notice}");
         }
-        Notice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => warn!(index = last.0, "{notice}"),
-        Notice::Refused(ref error) => warn!(%error, "{notice}"),
-        Notice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
-        Notice::Log(
+        ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => {
+            warn!(index = last.0, "{notice}")
+        }
+        ReplicatorNotice::Rejected(ref error) => warn!(%error, "{notice}"),
+        ReplicatorNotice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
+        ReplicatorNotice::Log(
             LogNotice::DiskFull { full: true, .. }
             | LogNotice::PromiseHolds { .. }
             | LogNotice::ErasesAgain { .. },
         ) => {
             warn!("{notice}");
         }
-        Notice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
+        ReplicatorNotice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
     }
 }

@@ -12,21 +12,21 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;
 
-use crate::core::Snapshot;
+use crate::core::OutgoingExecutorSnapshot;
 
 const CHUNK_BYTES: u64 = 512 << 10;
 
-type Chunks = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
+type SnapshotChunkSender = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 
 /// Starts to send a snapshot. The returned handle aborts it. `None` if the snapshot refers to a copy that no
 /// longer exists.
 pub(in crate::runtime) fn send(
-    snapshot: Snapshot,
+    snapshot: OutgoingExecutorSnapshot,
     spool: Option<Spool>,
     directory: &Path,
-    chunks: Chunks,
+    chunks: SnapshotChunkSender,
 ) -> Option<AbortHandle> {
-    let Snapshot { id, position, state } = snapshot;
+    let OutgoingExecutorSnapshot { id, position, state } = snapshot;
     let (head, spool) = match (state, spool) {
         (SnapshotState::Whole(state), _) => (state, None),
         (SnapshotState::Copied { header, .. }, Some(spool)) => (Bytes::copy_from_slice(&header), Some(spool)),
@@ -54,7 +54,7 @@ async fn send_all(
     position: OperationPosition,
     head: Bytes,
     spool: Option<Spool>,
-    chunks: &Chunks,
+    chunks: &SnapshotChunkSender,
 ) -> Result<(), ()> {
     let mut offset = head.len() as u64;
     let size = spool
@@ -101,7 +101,7 @@ async fn read(mut spool: Spool, bytes: u64) -> Result<(Bytes, Spool), ()> {
     Err(())
 }
 
-async fn send_chunk(chunks: &Chunks, chunk: SnapshotChunk) -> Result<(), ()> {
+async fn send_chunk(chunks: &SnapshotChunkSender, chunk: SnapshotChunk) -> Result<(), ()> {
     let message = FromReplicator::Snapshot(chunk).encode();
     chunks.send(Ok(message)).await.map_err(drop)
 }

@@ -13,36 +13,36 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::runtime::handle::Handle;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
-/// Interval between two requests for a read index while watches wait. An answer takes at most as long.
+/// Interval between two requests for a read index while watches wait. A response takes at most as long.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between the attempts of a watch that waits for its first contact.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 /// A watch ends after this time without contact: longer than an election.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A watch that began without contact ends after this time. If no replicator has contact, clients change
-/// replicators at this pace. It exceeds the 15 s after which the client library gives up, unless a stream has lasted as long.
-const PATIENCE: Duration = Duration::from_secs(20);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A watch that began without contact ends after this time. If no replicator has contact, clients change replicators at this pace. It
+/// exceeds the 15 s after which the client library stops retrying, unless a stream has lasted as long.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The contact of this replicator with a leader. Clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::runtime) struct Contact {
-    handle: Handle,
-    checks: Arc<Mutex<Checks>>,
+pub(in crate::runtime) struct LeaderContactMonitor {
+    handle: ReplicatorCoreHandle,
+    checks: Arc<Mutex<LeaderContactTimes>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Checks {
+struct LeaderContactTimes {
     /// Time of the last check.
     last: Option<Instant>,
     /// Time of the last check that succeeded; the start of this process before the first.
     contact: Instant,
 }
 
-impl Contact {
-    pub(in crate::runtime) fn new(handle: Handle) -> Self {
-        let checks = Checks {
+impl LeaderContactMonitor {
+    pub(in crate::runtime) fn new(handle: ReplicatorCoreHandle) -> Self {
+        let checks = LeaderContactTimes {
             last: None,
             contact: Instant::now(),
         };
@@ -52,7 +52,7 @@ impl Contact {
         }
     }
 
-    fn ask_leader(&self) -> impl Future<Output = bool> + use<> {
+    fn probe_leader(&self) -> impl Future<Output = bool> + use<> {
         let handle = self.handle.clone();
         async move { matches!(handle.read_index().await, Ok(Ok(_))) }
     }
@@ -60,7 +60,7 @@ impl Contact {
     /// Succeeds if a leader confirms that this replicator has every operation, and so every erasure, from before this call.
     pub(in crate::runtime) async fn confirm(&self) -> Result<(), Status> {
         let called = Instant::now();
-        let checks = latest_check(&self.checks, |check| check > called, || self.ask_leader()).await;
+        let checks = latest_check(&self.checks, |check| check > called, || self.probe_leader()).await;
         if checks.last.is_some_and(|last| last <= checks.contact) {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl Contact {
         Err(status(Code::Unavailable, reason::NO_LEADER, message))
     }
 
-    /// Waits until [`Contact::confirm`] succeeds.
+    /// Waits until [`LeaderContactMonitor::confirm`] succeeds.
     pub(in crate::runtime) async fn confirmed(&self) {
         while self.confirm().await.is_err() {
             sleep(CONFIRM_INTERVAL).await;
@@ -81,7 +81,7 @@ impl Contact {
     pub(in crate::runtime) async fn lost(&self, began: Instant, received: Option<Instant>) -> Status {
         loop {
             let is_recent = |check: Instant| check.elapsed() < CHECK_INTERVAL;
-            let contact = latest_check(&self.checks, is_recent, || self.ask_leader())
+            let contact = latest_check(&self.checks, is_recent, || self.probe_leader())
                 .await
                 .contact;
             let contact = received.map_or(contact, |received| contact.max(received));
@@ -101,10 +101,10 @@ impl Contact {
 
 /// All watches share a check, so `confirm` is only called if the last one has not begun recently enough.
 async fn latest_check<F: Future<Output = bool> + Send + 'static>(
-    checks: &Arc<Mutex<Checks>>,
+    checks: &Arc<Mutex<LeaderContactTimes>>,
     is_recent: impl FnOnce(Instant) -> bool,
     confirm: impl FnOnce() -> F,
-) -> Checks {
+) -> LeaderContactTimes {
     let mut checks = Arc::clone(checks).lock_owned().await;
     if checks.last.is_some_and(is_recent) {
         return *checks;
@@ -112,7 +112,8 @@ async fn latest_check<F: Future<Output = bool> + Send + 'static>(
     checks.last = Some(Instant::now());
     let unanswered = *checks;
     let confirmed = confirm();
-    // The check runs in a task of its own. This watch may end before the answer, and the others would take a missing answer for silence.
+    // The check runs in a task of its own. This watch may end before the response, and the others would then conclude that the leader is
+    // unreachable.
     let checking = tokio::spawn(async move {
         if timeout(CHECK_INTERVAL, confirmed).await == Ok(true) {
             checks.contact = Instant::now();
@@ -125,7 +126,7 @@ async fn latest_check<F: Future<Output = bool> + Send + 'static>(
 /// Whether a watch should end that began `age` ago, after this time without contact.
 fn is_lost(silence: Duration, age: Duration) -> bool {
     let had_contact = silence < age;
-    silence >= SILENCE_MAX && (had_contact || age >= PATIENCE)
+    silence >= CONTACT_TIMEOUT && (had_contact || age >= FIRST_CONTACT_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -136,7 +137,7 @@ mod tests {
     async fn check_counts_although_its_watch_has_ended() {
         let began = Instant::now();
         let delay = Duration::from_millis(10);
-        let checks = Arc::new(Mutex::new(Checks {
+        let checks = Arc::new(Mutex::new(LeaderContactTimes {
             last: None,
             contact: began,
         }));

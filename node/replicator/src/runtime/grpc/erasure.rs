@@ -1,4 +1,4 @@
-//! Answers the node's questions about erasures. No answer has the data of an operation.
+//! Serves the node's requests about erasures. No response has the data of an operation.
 
 use std::path::Path;
 
@@ -12,12 +12,15 @@ use raftlog_storage::quarantine;
 use raftlog_time::UnixMicros;
 use tonic::Status;
 
-use super::shared::Shared;
+use super::shared::ReplicatorGrpcState;
 use super::wire;
-use crate::runtime::handle::Request;
+use crate::runtime::handle::ReplicatorCoreRequest;
 
 /// The range of a new erasure. The node limits the time.
-pub(super) async fn range(request: &v1::EraseRequest, shared: &Shared) -> Result<v1::HistoryPart, Status> {
+pub(super) async fn range(
+    request: &v1::EraseRequest,
+    shared: &ReplicatorGrpcState,
+) -> Result<v1::HistoryPart, Status> {
     let mut erasure =
         ErasureSelection::from_request(request).map_err(|why| wire::invalid(&why.to_string()))?;
     await_commit(request.through, shared).await?;
@@ -40,7 +43,7 @@ pub(super) async fn range(request: &v1::EraseRequest, shared: &Shared) -> Result
     })
 }
 
-async fn await_commit(index: u64, shared: &Shared) -> Result<(), Status> {
+async fn await_commit(index: u64, shared: &ReplicatorGrpcState) -> Result<(), Status> {
     let mut commit = shared.handle.commit();
     let reached = commit.wait_for(|commit| commit.0 >= index).await;
     reached.map(drop).map_err(|_| wire::stopping())
@@ -50,7 +53,7 @@ async fn await_commit(index: u64, shared: &Shared) -> Result<(), Status> {
 pub(super) async fn progress(
     request: v1::GetErasureRequest,
     commit: u64,
-    shared: &Shared,
+    shared: &ReplicatorGrpcState,
 ) -> Result<v1::HistoryPart, Status> {
     await_commit(commit, shared).await?;
     let last = *shared.handle.last_erasure().borrow();
@@ -67,7 +70,7 @@ pub(super) async fn progress(
     if request.hurry && !shared.handle.status().erasure.is_blocked {
         shared
             .handle
-            .request(Request::EraseNow(index))
+            .request(ReplicatorCoreRequest::EraseNow(index))
             .await
             .map_err(|_| wire::stopping())?;
     }
@@ -78,7 +81,7 @@ pub(super) async fn progress(
     let status = shared.handle.status();
     let (state, message) = match left_over {
         Some(why) => (ErasureState::Blocked, why),
-        None => judge(index, &status),
+        None => erasure_state(index, &status),
     };
     let erasure = v1::MemberErasure {
         node: status.node,
@@ -104,7 +107,10 @@ fn copies_out_of_reach(directory: &Path) -> Option<String> {
     quarantine::check_none(directory).err().map(|why| why.to_string())
 }
 
-fn judge(index: OperationIndex, status: &crate::core::Status) -> (ErasureState, String) {
+fn erasure_state(
+    index: OperationIndex,
+    status: &crate::core::ReplicatorCoreStatus,
+) -> (ErasureState, String) {
     let blocked = |why: &str| (ErasureState::Blocked, why.to_owned());
     let pending = |why: &str| (ErasureState::Pending, why.to_owned());
     if status.parked.operations > 0 {

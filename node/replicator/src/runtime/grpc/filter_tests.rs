@@ -24,20 +24,20 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Request, Response};
 
-use crate::core::{Config, Replicator};
+use crate::core::{ReplicatorCore, ReplicatorCoreConfig};
 use crate::runtime::grpc::operation_log::OperationLogService;
-use crate::runtime::grpc::watchers::Watchers;
-use crate::runtime::handle::{self, Handle, Inbox};
+use crate::runtime::grpc::watchers::WatcherRegistry;
+use crate::runtime::handle::{self, ReplicatorCoreHandle, ReplicatorInbox};
 
 /// A replicator without contact with a leader. A list of committed operations stands for its core.
-struct Process {
+struct FilteredReadFixture {
     log: Arc<Mutex<Vec<LogOperation>>>,
-    inbox: Inbox,
-    handle: Handle,
+    inbox: ReplicatorInbox,
+    handle: ReplicatorCoreHandle,
     index: SubjectIndex,
 }
 
-impl Process {
+impl FilteredReadFixture {
     fn commit(&self, subject: &str) {
         let mut log = self.log.lock().unwrap();
         let operation = operation(log.len() as u64 + 1, subject);
@@ -64,14 +64,14 @@ fn operation(index: u64, subject: &str) -> LogOperation {
 }
 
 /// Runs a process that starts with `log`, and takes `delay` for each read of about 40 operations.
-fn live(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&Process)) {
+fn run_process(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&FilteredReadFixture)) {
     let directory = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
     runtime.unwrap().block_on(async {
-        let core = Replicator::open(
-            Config::new(1),
+        let core = ReplicatorCore::open(
+            ReplicatorCoreConfig::new(1),
             &mut MemoryDisk::new(1 << 30),
             &mut ChaCha8Rng::seed_from_u64(0),
         );
@@ -87,7 +87,7 @@ fn live(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&Process
             log_bytes: 32 << 10,
         };
         let (index, upkeep) = handle.open_index(directory.path(), limits);
-        let process = Process {
+        let process = FilteredReadFixture {
             log,
             inbox,
             handle,
@@ -101,12 +101,18 @@ fn live(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&Process
 }
 
 async fn serve(
-    mut requests: mpsc::Receiver<handle::Request>,
+    mut requests: mpsc::Receiver<handle::ReplicatorCoreRequest>,
     log: Arc<Mutex<Vec<LogOperation>>>,
     delay: Duration,
 ) {
     while let Some(request) = requests.recv().await {
-        let handle::Request::Fetch { from, to, answer, .. } = request else {
+        let handle::ReplicatorCoreRequest::Fetch {
+            from,
+            to,
+            response: answer,
+            ..
+        } = request
+        else {
             continue;
         };
         if !delay.is_zero() {
@@ -119,9 +125,9 @@ async fn serve(
     }
 }
 
-fn service(process: &Process) -> OperationLogService {
+fn service(process: &FilteredReadFixture) -> OperationLogService {
     let reader = OperationReader::new(process.handle.clone(), process.index.clone());
-    OperationLogService::new(process.handle.clone(), Watchers::new(100, 1_000), reader)
+    OperationLogService::new(process.handle.clone(), WatcherRegistry::new(100, 1_000), reader)
 }
 
 fn body<T>(response: Response<T>) -> Body {
@@ -140,7 +146,7 @@ async fn message<M: Message + Default>(body: &mut Body) -> M {
 #[test]
 fn a_read_reports_its_progress_through_a_gap() {
     let log = (1..=16_000).map(|index| operation(index, &format!("orders/{}", index % 3_000)));
-    live(log.collect(), Duration::from_millis(10), async |process| {
+    run_process(log.collect(), Duration::from_millis(10), async |process| {
         pause();
         let request = ReadRequest {
             subjects: vec!["unused".to_owned()],
@@ -156,7 +162,7 @@ fn a_read_reports_its_progress_through_a_gap() {
 
 #[test]
 fn operations_of_other_subjects_prove_contact_with_a_leader() {
-    live(Vec::new(), Duration::ZERO, async |process| {
+    run_process(Vec::new(), Duration::ZERO, async |process| {
         pause();
         let request = WatchRequest {
             subjects: vec!["rare".to_owned()],

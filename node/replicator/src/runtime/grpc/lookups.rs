@@ -1,4 +1,4 @@
-//! Answers the leader, which asks for the last operations of subjects to decide conditions.
+//! Serves the leader's lookups of the last operations of subjects, which it needs to decide conditions.
 
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::subjects::{NotLookedUp, SubjectIndex};
@@ -9,11 +9,11 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tonic::{Code, Status};
 
 use crate::runtime::grpc::wire;
-use crate::runtime::handle::Handle;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
-pub(super) async fn answer(
+pub(super) async fn serve(
     request: LookUpSubjectsRequest,
-    handle: &Handle,
+    handle: &ReplicatorCoreHandle,
     index: &SubjectIndex,
 ) -> Result<LookUpSubjectsResponse, Status> {
     if request.conditions.len() > LOOKED_UP_SUBJECTS_MAX {

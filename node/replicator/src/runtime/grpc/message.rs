@@ -1,6 +1,6 @@
 //! Hands a message of a watch or read to its connection, in pieces.
 //!
-//! A client that does not read holds the memory of one piece, and not that of a batch: the batch is given up when others need its memory,
+//! A client that does not read holds the memory of one piece, and not that of a batch: the batch is evicted when others need its memory,
 //! and is read again later.
 
 use std::sync::Arc;
@@ -18,35 +18,35 @@ const SMALL_PIECE_BYTES: usize = 8 << 10;
 /// The size of pieces while the budget allows them.
 const LARGE_PIECE_BYTES: usize = 128 << 10;
 /// A message keeps its batch for this long, even if others wait for its memory.
-const KEPT_MIN: Duration = Duration::from_millis(20);
+const EVICTION_GRACE_PERIOD: Duration = Duration::from_millis(20);
 
 /// A gRPC message: its prefix, its operations, and its other fields.
-pub(super) struct Message {
+pub(super) struct OutgoingReadMessage {
     prefix: [u8; PREFIX_BYTES],
     span: Option<Span>,
     /// The operations while they are in memory, and until when they stay there in any case.
     batch: Option<(Batch, Instant)>,
     fields: Vec<u8>,
-    /// Number of bytes that are handed over.
+    /// Number of bytes that were passed to the connection.
     sent: usize,
 }
 
-impl Message {
+impl OutgoingReadMessage {
     pub(super) fn new(batch: Option<Batch>, fields: Vec<u8>) -> Self {
         let span = batch.as_ref().map(|batch| batch.span);
         Self {
             prefix: prefix(span.map_or(0, |span| span.bytes) + fields.len()),
             span,
-            batch: batch.map(|batch| (batch, Instant::now() + KEPT_MIN)),
+            batch: batch.map(|batch| (batch, Instant::now() + EVICTION_GRACE_PERIOD)),
             fields,
             sent: 0,
         }
     }
 
-    /// Hands the rest over, and waits until the connection has written it. After a cancellation, another call goes on.
+    /// Sends the rest, and waits until the connection has written it. After a cancellation, another call continues.
     pub(super) async fn send(
         &mut self,
-        outlet: &mut PacedBodyWriter,
+        writer: &mut PacedBodyWriter,
         cursor: &Cursor,
         copies: &Arc<MemoryBudget>,
     ) -> Result<(), ReadError> {
@@ -54,16 +54,16 @@ impl Message {
             if let Some((batch, kept_until)) = &self.batch {
                 tokio::select! {
                     biased;
-                    () = outlet.ready() => {}
+                    () = writer.ready() => {}
                     () = batch.wanted(*kept_until) => self.batch = None,
                 }
             }
-            outlet.ready().await;
+            writer.ready().await;
             if let (Some(span), None) = (self.span, &self.batch) {
                 // Boxed, so that the task of every call is not as large as this rare step.
                 self.batch = Some((
                     Box::pin(cursor.read_again(span)).await?,
-                    Instant::now() + KEPT_MIN,
+                    Instant::now() + EVICTION_GRACE_PERIOD,
                 ));
             }
             let mut length = self.unsent().min(LARGE_PIECE_BYTES);
@@ -71,10 +71,10 @@ impl Message {
             if length > SMALL_PIECE_BYTES && !share.try_grow(length) {
                 length = SMALL_PIECE_BYTES;
             }
-            outlet.send(self.take(length), Some(share));
+            writer.send(self.take(length), Some(share));
         }
         self.batch = None;
-        outlet.ready().await;
+        writer.ready().await;
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
 //!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after an operation or
-//!   a message of an earlier watch, at this or another replicator ([`Token`]).
+//!   a message of an earlier watch, at this or another replicator ([`ParsedResumeToken`]).
 //! * `Read` is linearizable unless `allow_stale` is set: it first requests the commit index from the leader.
 //!   If the range ends beyond the commit index, the existing part is returned. If it begins more than one
 //!   beyond the commit index, the call fails with `OUT_OF_RANGE`.
@@ -18,7 +18,7 @@
 //! expect a later index. A watch that is so slow that the log is compacted beyond it ends in the same way:
 //! no operation is kept for it. With a filter, operations from before feature level 3 do not count, as they have no subject.
 //!
-//! Each call begins with its [`Sight`]: a client that is limited to prefixes gets nothing outside them, and no hashes.
+//! Each call begins with its [`ReadVisibility`]: a client that is limited to prefixes gets nothing outside them, and no hashes.
 //!
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
 //! the cluster ([`super::contact`]).
@@ -50,36 +50,39 @@ use tonic::body::Body;
 use tonic::{Code, Request, Response, Status};
 
 use crate::core::ReadIndexError;
-use crate::runtime::grpc::contact::Contact;
-use crate::runtime::grpc::sending::{Call, Sender};
-use crate::runtime::grpc::watchers::Watchers;
+use crate::runtime::grpc::contact::LeaderContactMonitor;
+use crate::runtime::grpc::sending::{ReadStreamOptions, ReadStreamSpawner};
+use crate::runtime::grpc::watchers::WatcherRegistry;
 use crate::runtime::grpc::wire;
-use crate::runtime::handle::{Handle, Stopping};
+use crate::runtime::handle::{ReplicatorCoreHandle, ReplicatorShutdownError};
 
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
 /// While others wait for its memory, a page of subjects is aborted if its client takes longer than this.
-const PAGE_PATIENCE: Duration = Duration::from_secs(2);
+const SLOW_PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See [`OperationLog`].
 pub(in crate::runtime) struct OperationLogService {
-    handle: Handle,
-    sender: Arc<Sender>,
+    handle: ReplicatorCoreHandle,
+    spawner: Arc<ReadStreamSpawner>,
 }
 
 impl OperationLogService {
-    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, reader: Arc<OperationReader>) -> Self {
-        let sender = Arc::new(Sender {
+    pub(in crate::runtime) fn new(
+        handle: ReplicatorCoreHandle,
+        watchers: WatcherRegistry,
+        reader: Arc<OperationReader>,
+    ) -> Self {
+        let spawner = Arc::new(ReadStreamSpawner {
             reader,
             watchers,
-            contact: Contact::new(handle.clone()),
+            contact: LeaderContactMonitor::new(handle.clone()),
             stopping: handle.stopping.clone(),
         });
-        Self { handle, sender }
+        Self { handle, spawner }
     }
 
-    /// The commit index that a read has to include. The published index may lag slightly behind the core's
-    /// answer.
+    /// The commit index that a read has to include. The published index may lag slightly behind the core's response.
     async fn readable(&self, allow_stale: bool) -> Result<OperationIndex, Status> {
         let published = self.handle.commit();
         if allow_stale {
@@ -90,13 +93,13 @@ impl OperationLogService {
     }
 
     /// Keeps a lagging member from beginning a watch with erased data. Returns whether the watch has yet to wait for a leader: at the end
-    /// of the log it is not refused, so that its client outlasts an outage.
+    /// of the log it is not rejected, so that its client outlasts an outage.
     async fn check_erasures(&self, watch: &WatchRequest, from: OperationIndex) -> Result<bool, Status> {
         // An archive applies erasures itself, and needs the last operations most when the majority is lost.
         if watch.allow_stale || watch.until_current || watch.archiver || !self.handle.may_lack_erasure() {
             return Ok(false);
         }
-        match self.sender.contact.confirm().await {
+        match self.spawner.contact.confirm().await {
             Ok(()) => Ok(false),
             Err(_) if from > *self.handle.commit().borrow() => Ok(true),
             Err(no_leader) => Err(no_leader),
@@ -107,22 +110,22 @@ impl OperationLogService {
         &self,
         from: OperationIndex,
         filter: Option<Filter>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         slot: &StreamSlot,
     ) -> Cursor {
-        let cursor = self.sender.reader.read(from, filter);
-        cursor.in_lane(lane(slot)).with_hashes(hashes(sight))
+        let cursor = self.spawner.reader.read(from, filter);
+        cursor.in_lane(lane(slot)).with_hashes(hashes(visibility))
     }
 
     /// Checks that a committed range is one operation, whose subject has one of these prefixes.
-    async fn check_only(
+    async fn check_single_operation(
         &self,
         from: OperationIndex,
         to: OperationIndex,
         prefixes: &[String],
     ) -> Result<(), Status> {
         let operation = self
-            .sender
+            .spawner
             .reader
             .log()
             .look_up(from)
@@ -141,12 +144,12 @@ impl OperationLogService {
 }
 
 /// The read index that the leader confirms, once it is committed here.
-pub(super) async fn read_index(handle: &Handle) -> Result<OperationIndex, Status> {
+pub(super) async fn read_index(handle: &ReplicatorCoreHandle) -> Result<OperationIndex, Status> {
     match timeout(READ_INDEX_MAX, handle.read_index()).await {
         Ok(Ok(Ok(index))) => Ok(index),
         Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(ReadError::Busy(busy.into()).into()),
         Ok(Ok(Err(no_leader @ ReadIndexError::NoLeader))) => Err(no_leader_status(&no_leader)),
-        Ok(Err(Stopping)) => Err(wire::stopping()),
+        Ok(Err(ReplicatorShutdownError)) => Err(wire::stopping()),
         Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
     }
 }
@@ -157,17 +160,17 @@ impl OperationLog for OperationLogService {
     type ReadStream = PlaceholderStream<ReadResponse>;
 
     async fn watch(&self, mut request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let (_, sight) = check(&mut request, |client, it| {
+        let (_, visibility) = check(&mut request, |client, it| {
             client.check(&it.subjects, &it.subject_prefixes)
         })?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let request = request.into_inner();
-        let Sender { reader, watchers, .. } = &*self.sender;
+        let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         let filter = filter(&request.subjects, &request.subject_prefixes)?;
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
-            (token, 0) if sight == ReadVisibility::Full => Some(Token::parse(token)?),
+            (token, 0) if visibility == ReadVisibility::Full => Some(Token::parse(token)?),
             (token, 0) => Some(Token::parse(token)?.without_hash()),
             _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
@@ -188,12 +191,12 @@ impl OperationLog for OperationLogService {
             }
             reader.held_from(from, filter.as_ref())?;
         }
-        let mut cursor = self.cursor(from, filter, sight, &slot).with_tokens();
+        let mut cursor = self.cursor(from, filter, visibility, &slot).with_tokens();
         if request.until_current {
             cursor = cursor.until(self.readable(request.allow_stale).await?, None);
         }
         let awaits_leader = self.check_erasures(&request, from).await?;
-        let call = Call {
+        let call = ReadStreamOptions {
             awaits_leader,
             watch: Some(watchers.watch(peer, from)),
             token,
@@ -202,15 +205,15 @@ impl OperationLog for OperationLogService {
             needs_message: cursor.has_filter() || since.is_some(),
             since_index: since.map(|_| from),
         };
-        Ok(self.sender.start(&slot, cursor, call))
+        Ok(self.spawner.start(&slot, cursor, call))
     }
 
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let (client, sight) = check(&mut request, ReadAuthorizer::check_read)?;
+        let (client, visibility) = check(&mut request, ReadAuthorizer::check_read)?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let request = request.into_inner();
-        let Sender { reader, watchers, .. } = &*self.sender;
-        let filter = match sight {
+        let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
+        let filter = match visibility {
             ReadVisibility::LimitedToOne => None,
             ReadVisibility::Full | ReadVisibility::Limited => {
                 filter(&request.subjects, &request.subject_prefixes)?
@@ -230,9 +233,11 @@ impl OperationLog for OperationLogService {
         let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
         let commit = self.readable(request.allow_stale).await?;
         let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        if sight == ReadVisibility::LimitedToOne && from <= to {
-            let checked = self.check_only(from, to, &request.subject_prefixes).await;
-            checked.map_err(|failure| client.explain(sight, failure))?;
+        if visibility == ReadVisibility::LimitedToOne && from <= to {
+            let checked = self
+                .check_single_operation(from, to, &request.subject_prefixes)
+                .await;
+            checked.map_err(|failure| client.explain(visibility, failure))?;
         }
         if let Some(time) = since {
             from = reader.start_since(from, time, to).await?;
@@ -245,24 +250,24 @@ impl OperationLog for OperationLogService {
         } else {
             reader.held_from(from, filter.as_ref())?;
         }
-        let call = Call {
+        let call = ReadStreamOptions {
             needs_message: filter.is_some() || limit.or(last).is_some() || since.is_some(),
             since_index,
-            ..Call::default()
+            ..ReadStreamOptions::default()
         };
-        let cursor = self.cursor(from, filter, sight, &slot).until(to, limit);
-        Ok(self.sender.start(&slot, cursor, call))
+        let cursor = self.cursor(from, filter, visibility, &slot).until(to, limit);
+        Ok(self.spawner.start(&slot, cursor, call))
     }
 
     async fn list_subjects(
         &self,
         mut request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
-        let (caller, sight) = check(&mut request, |client, it| client.check_list(it))?;
+        let (caller, visibility) = check(&mut request, |client, it| client.check_list(it))?;
         let peer = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         let client = relayed_client(&request).unwrap_or_else(|| caller.fairness_key(peer));
         let request = request.into_inner();
-        let Sender { reader, watchers, .. } = &*self.sender;
+        let ReadStreamSpawner { reader, watchers, .. } = &*self.spawner;
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
             check_subject(text).map_err(|invalid| wire::invalid(&format!("{name} is invalid: {invalid}")))?;
         }
@@ -272,14 +277,16 @@ impl OperationLog for OperationLogService {
         // Operations that are committed here never change, so later pages need no leader.
         let is_committed = to.0 != 0 && to <= *self.handle.commit().borrow();
         let (_, to) = range(from, to, self.readable(is_committed).await?)?;
-        let (page, share) = reader.list_subjects(&request, to, hashes(sight), client).await?;
-        let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
+        let (page, share) = reader
+            .list_subjects(&request, to, hashes(visibility), client)
+            .await?;
+        let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
         slot.spawn(async move {
-            outlet.write(&prefix(page.len())).await;
+            writer.write(&prefix(page.len())).await;
             tokio::select! {
                 biased;
-                () = outlet.write(&page) => outlet.complete_with(&Status::ok("")),
-                () = share.evicted(Instant::now() + PAGE_PATIENCE) => {}
+                () = writer.write(&page) => writer.complete_with(&Status::ok("")),
+                () = share.evicted(Instant::now() + SLOW_PAGE_TIMEOUT) => {}
             }
         });
         Ok(respond(ListSubjectsResponse::default(), Body::new(body)))
@@ -289,15 +296,15 @@ impl OperationLog for OperationLogService {
         &self,
         mut request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
-        let (_, sight) = check(&mut request, |client, _| Ok(client.visibility()))?;
+        let (_, visibility) = check(&mut request, |client, _| Ok(client.visibility()))?;
         let mut status = self.handle.status();
-        if request.get_ref().scrub && sight == ReadVisibility::Full {
+        if request.get_ref().scrub && visibility == ReadVisibility::Full {
             status.scrubs = self.handle.request_scrub().await.map_err(|_| wire::stopping())?;
         }
         let disconnected = self.handle.disconnected();
         let dropped = *self.handle.dropped().borrow();
         let mut status = wire::log_status(&status, dropped, disconnected);
-        if sight != ReadVisibility::Full {
+        if visibility != ReadVisibility::Full {
             status.commit_hash = 0;
             status.commit_attributes_hash = 0;
             status.dropped_hash = 0;
@@ -313,11 +320,11 @@ fn check<M>(
     check: impl FnOnce(&ReadAuthorizer, &mut M) -> Result<ReadVisibility, Status>,
 ) -> Result<(ReadAuthorizer, ReadVisibility), Status> {
     let client = ReadAuthorizer::of(request.extensions());
-    let sight = match request.extensions().get() {
+    let visibility = match request.extensions().get() {
         Some(&relayed) => relayed,
         None => check(&client, request.get_mut())?,
     };
-    Ok((client, sight))
+    Ok((client, visibility))
 }
 
 /// The client for which the node relays a call. Other callers cannot name one.
@@ -327,8 +334,8 @@ fn relayed_client<M>(request: &Request<M>) -> Option<ClientFairnessKey> {
     number.to_str().ok()?.parse().ok().map(ClientFairnessKey)
 }
 
-fn hashes(sight: ReadVisibility) -> Hashes {
-    match sight {
+fn hashes(visibility: ReadVisibility) -> Hashes {
+    match visibility {
         ReadVisibility::Full => Hashes::Shown,
         ReadVisibility::Limited | ReadVisibility::LimitedToOne => Hashes::Hidden,
     }

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
 use crate::runtime::grpc::{operation_log, wire};
-use crate::runtime::handle::{Handle, Request};
+use crate::runtime::handle::{ReplicatorCoreHandle, ReplicatorCoreRequest};
 
 /// Maximum number of operations in a page.
 const PAGE_MAX: usize = 1_000;
@@ -19,18 +19,18 @@ const INDEXES_MAX: usize = 10_000;
 
 pub(super) async fn list(
     request: v1::ListParkedRequest,
-    handle: &Handle,
+    handle: &ReplicatorCoreHandle,
 ) -> Result<v1::ListParkedResponse, Status> {
     let limit = match request.limit as usize {
         0 => PAGE_MAX,
         limit => limit.min(PAGE_MAX),
     };
-    let (answer, answered) = oneshot::channel();
-    let list = Request::ListParked {
+    let (response, answered) = oneshot::channel();
+    let list = ReplicatorCoreRequest::ListParked {
         selection: request.selection.map_or(Ok(Selection::All), selection)?,
         after: OperationIndex(request.after_index),
         limit: limit + 1,
-        answer,
+        response,
     };
     // With the number of a node, the caller asks for the copy that this replicator has.
     let is_for_cluster = request.node == 0;
@@ -61,7 +61,7 @@ pub(super) async fn list(
 
 pub(super) async fn control(
     request: v1::ControlExecutionRequest,
-    handle: &Handle,
+    handle: &ReplicatorCoreHandle,
 ) -> Result<v1::ControlExecutionResponse, Status> {
     let command = match request.command {
         Some(Requested::Retry(selected)) => Command::Retry(selection(selected)?),
@@ -75,9 +75,9 @@ pub(super) async fn control(
         }
     };
     confirm_leader(handle).await?;
-    let (answer, answered) = oneshot::channel();
+    let (response, answered) = oneshot::channel();
     handle
-        .request(Request::Command { command, answer })
+        .request(ReplicatorCoreRequest::Command { command, response })
         .await
         .map_err(|_| wire::stopping())?;
     let result = answered.await.map_err(|_| wire::stopping())?;
@@ -89,19 +89,19 @@ pub(super) async fn control(
     })
 }
 
-/// If only the leader's replicator executes, waits until the replicator knows whether its node has led since the call began. A leader that
-/// is cut off would otherwise answer from an outdated set.
-async fn confirm_leader(handle: &Handle) -> Result<(), Status> {
+/// If only the leader's replicator executes, waits until the replicator knows whether its node has led since the call began. A partitioned
+/// leader would otherwise respond from an outdated set.
+async fn confirm_leader(handle: &ReplicatorCoreHandle) -> Result<(), Status> {
     if handle.status().mark.is_none() {
         return Ok(());
     }
     match operation_log::read_index(handle).await {
-        Err(refused) if reason_of(&refused).as_deref() == Some(reason::NO_LEADER) => {
+        Err(rejected) if reason_of(&rejected).as_deref() == Some(reason::NO_LEADER) => {
             let message = "the replicator is not known to be up to date, as there is no leader, it catches up, or its disk is \
                            full: try again later, and see `raftctl explain`";
             Err(status(Code::Unavailable, reason::NO_LEADER, message))
         }
-        answer => answer.map(drop),
+        response => response.map(drop),
     }
 }
 

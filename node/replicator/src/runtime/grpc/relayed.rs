@@ -15,18 +15,18 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 
-use crate::runtime::handle::Handle;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// The service `Replicator`, with the methods of `OperationLog` added.
 #[derive(Clone)]
-pub(super) struct WithRelayed<R, L> {
+pub(super) struct RelayedCallRouter<R, L> {
     pub(super) replicator: R,
     pub(super) operation_log: L,
-    pub(super) handle: Handle,
+    pub(super) handle: ReplicatorCoreHandle,
     pub(super) guard: AccessGuard,
 }
 
-impl<R, L> WithRelayed<R, L> {
+impl<R, L> RelayedCallRouter<R, L> {
     fn check(&self, headers: &http::HeaderMap) -> Result<(), Status> {
         let member = headers
             .get(MEMBER)
@@ -41,7 +41,7 @@ impl<R, L> WithRelayed<R, L> {
 }
 
 /// Checks that the node with this member ID is the one that feeds this replicator.
-pub(super) fn check_paired(handle: &Handle, member: u64) -> Result<(), Status> {
+pub(super) fn check_paired(handle: &ReplicatorCoreHandle, member: u64) -> Result<(), Status> {
     let core = handle.status();
     let paired = core.connected.and(core.member);
     if paired.is_none() || paired != MemberId::new(member) {
@@ -53,7 +53,7 @@ pub(super) fn check_paired(handle: &Handle, member: u64) -> Result<(), Status> {
 
 /// Checks that the node with this member ID may get operations for others. With `is_unchecked`, it has no access rules.
 pub(super) fn check_node(
-    handle: &Handle,
+    handle: &ReplicatorCoreHandle,
     guard: &AccessGuard,
     member: u64,
     is_unchecked: bool,
@@ -67,47 +67,47 @@ pub(super) fn check_node(
     Ok(())
 }
 
-impl<R: NamedService, L> NamedService for WithRelayed<R, L> {
+impl<R: NamedService, L> NamedService for RelayedCallRouter<R, L> {
     const NAME: &'static str = R::NAME;
 }
 
-type ResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
+type RelayedResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
-impl<R, L> Service<http::Request<Body>> for WithRelayed<R, L>
+impl<R, L> Service<http::Request<Body>> for RelayedCallRouter<R, L>
 where
-    R: Service<http::Request<Body>, Future = ResponseFuture>,
-    L: Service<http::Request<Body>, Future = ResponseFuture>,
+    R: Service<http::Request<Body>, Future = RelayedResponseFuture>,
+    L: Service<http::Request<Body>, Future = RelayedResponseFuture>,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = ResponseFuture;
+    type Future = RelayedResponseFuture;
 
     /// Generated servers are always ready.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
+    fn call(&mut self, mut request: http::Request<Body>) -> RelayedResponseFuture {
         let method = request.uri().path().splitn(3, '/').nth(2);
-        let Some((method, sight)) = method.and_then(relayed) else {
+        let Some((method, visibility)) = method.and_then(relayed) else {
             return self.replicator.call(request);
         };
-        if let Err(refused) = self.check(request.headers()) {
-            return Box::pin(async move { Ok(refused.into_http()) });
+        if let Err(rejected) = self.check(request.headers()) {
+            return Box::pin(async move { Ok(rejected.into_http()) });
         }
         let path = format!("/{OPERATION_LOG}/{method}");
         *request.uri_mut() = path.parse().expect("the names are valid in a path");
-        request.extensions_mut().insert(sight);
+        request.extensions_mut().insert(visibility);
         self.operation_log.call(request)
     }
 }
 
 /// The method of `OperationLog` that a name stands for, and what the node has found out about the client.
 fn relayed(name: &str) -> Option<(&'static str, ReadVisibility)> {
-    let (name, sight) = match name.strip_prefix(LIMITED) {
+    let (name, visibility) = match name.strip_prefix(LIMITED) {
         _ if name == LIMITED_READ_ONE => ("Read", ReadVisibility::LimitedToOne),
         Some(name) => (name, ReadVisibility::Limited),
         None => (name, ReadVisibility::Full),
     };
-    Some((METHODS.into_iter().find(|known| *known == name)?, sight))
+    Some((METHODS.into_iter().find(|known| *known == name)?, visibility))
 }

@@ -34,16 +34,18 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::runtime::grpc::reports::Reports;
-use crate::runtime::grpc::shared::Shared;
+use crate::runtime::grpc::reports::ProgressReportStream;
+use crate::runtime::grpc::shared::ReplicatorGrpcState;
 use crate::runtime::grpc::{erasure, lookups, parked, relayed, wire};
-use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
+use crate::runtime::handle::{
+    InboundNodeMessage, OutboundNodeChannels, ReplicatorCoreHandle, ReplicatorCoreRequest,
+};
 
-/// Maximum number of open streams: that of the node, and others that are being replaced or refused.
+/// Maximum number of open streams: that of the node, and others that are being replaced or rejected.
 const STREAMS_MAX: usize = 16;
 /// Maximum time until the hello on a new stream.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of messages queued for a node, except for progress, snapshots, results and answers.
+/// Maximum number of messages queued for a node, except for progress, snapshots, results and responses to queries.
 const MESSAGES_MAX: usize = 64;
 /// Maximum number of queued chunks of a snapshot.
 const CHUNKS_MAX: usize = 1;
@@ -55,19 +57,19 @@ const COMMIT_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// See [`Replicator`].
 pub(in crate::runtime) struct ReplicatorService {
-    shared: Shared,
+    shared: ReplicatorGrpcState,
     streams: Arc<Semaphore>,
 }
 
 impl ReplicatorService {
-    pub(in crate::runtime) fn new(shared: &Shared) -> Self {
+    pub(in crate::runtime) fn new(shared: &ReplicatorGrpcState) -> Self {
         Self {
             shared: shared.clone(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
     }
 
-    /// Answers a member that copies history.
+    /// Serves a member that copies history.
     async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryPart, Status> {
         let first = OperationIndex(question.from_index);
         let last = OperationIndex(question.to_index);
@@ -114,8 +116,8 @@ impl Replicator for ReplicatorService {
         let (checkpoint, checkpoints) = watch::channel(None);
         let (chunks, chunk_queue) = mpsc::channel(CHUNKS_MAX);
         let (results, result_queue) = mpsc::channel(RESULTS_MAX);
-        let (answers, answer_queue) = mpsc::channel(QUERIES_MAX);
-        let to_node = ToNode {
+        let (query_responses, response_queue) = mpsc::channel(QUERIES_MAX);
+        let to_node = OutboundNodeChannels {
             messages,
             progress,
             executor,
@@ -123,11 +125,11 @@ impl Replicator for ReplicatorService {
             checkpoint,
             chunks,
             results,
-            wanted: Wanted::default(),
+            wanted_results: Wanted::default(),
             knows_executors: false,
             knows_leaders: false,
-            refuses_erasure: request.metadata().contains_key(REJECTS_ERASURE),
-            answers,
+            rejects_erasure: request.metadata().contains_key(REJECTS_ERASURE),
+            query_responses,
             done: CancellationToken::new(),
         };
         tokio::spawn(listen(
@@ -138,10 +140,10 @@ impl Replicator for ReplicatorService {
         ));
         let watchers = self.shared.watchers.clone();
         let consumers = Arc::clone(&self.shared.consumers);
-        let reports = Reports::new(progresses, executors).map(move |report| {
+        let reports = ProgressReportStream::new(progresses, executors).map(move |report| {
             let mut response = report.encode();
             if let Some(ResponseMessage::Progress(progress)) = &mut response.message {
-                progress.watched = watchers.is_watched() || consumers.is_awaited();
+                progress.watched = watchers.is_watched() || consumers.has_waiting_clients();
             }
             Ok(response)
         });
@@ -150,7 +152,7 @@ impl Replicator for ReplicatorService {
         let checkpoints = WatchStream::from_changes(checkpoints)
             .filter_map(|checkpoint| Some(Ok(FromReplicator::Checkpoint(checkpoint?).encode())));
         let messages = ReceiverStream::new(message_queue);
-        let answers = ReceiverStream::new(answer_queue);
+        let query_responses = ReceiverStream::new(response_queue);
         let chunks = ReceiverStream::new(chunk_queue);
         // Results come first, because clients wait for them.
         let results = ReceiverStream::new(result_queue);
@@ -160,7 +162,7 @@ impl Replicator for ReplicatorService {
                 .merge(reports)
                 .merge(parked_sets)
                 .merge(checkpoints)
-                .merge(answers)
+                .merge(query_responses)
                 .merge(chunks),
         ));
         response.metadata_mut().insert(ACCEPTS_PACKED_FEED, 1.into());
@@ -195,7 +197,7 @@ impl Replicator for ReplicatorService {
             Ok(response) => Ok(Response::new(ConsumerAnswer {
                 response: Some(response),
             })),
-            Err(refusal) => Err(wire::consumer_refused(&refusal)),
+            Err(rejection) => Err(wire::consumer_rejected(&rejection)),
         }
     }
 
@@ -218,7 +220,7 @@ impl Replicator for ReplicatorService {
             }
             _ => {
                 self.check_node(&request, member)?;
-                let answer = self.shared.consumers.history().answer_member(question).await;
+                let answer = self.shared.consumers.history().serve_member(question).await;
                 let invalid =
                     || wire::invalid("the question needs a range, a valid selection, and what is wanted");
                 return answer.map(Response::new).ok_or_else(invalid);
@@ -259,7 +261,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<LookUpSubjectsRequest>,
     ) -> Result<Response<LookUpSubjectsResponse>, Status> {
-        let answer = lookups::answer(request.into_inner(), &self.shared.handle, &self.shared.subjects).await;
+        let answer = lookups::serve(request.into_inner(), &self.shared.handle, &self.shared.subjects).await;
         answer.map(Response::new)
     }
 
@@ -313,22 +315,22 @@ impl Replicator for ReplicatorService {
 
 /// Passes on the node's messages until the node or the core ends the stream.
 async fn listen(
-    handle: Handle,
+    handle: ReplicatorCoreHandle,
     mut incoming: Streaming<ReplicateLogRequest>,
-    mut to_node: ToNode,
+    mut to_node: OutboundNodeChannels,
     _permit: OwnedSemaphorePermit,
 ) {
     let done = to_node.done.clone();
     let end = to_node.messages.clone();
-    let hello = match timeout(HELLO_MAX, first(&mut incoming)).await {
+    let hello = match timeout(HELLO_MAX, receive_hello(&mut incoming)).await {
         Ok(Ok(hello)) => hello,
-        Ok(Err(refused)) => return drop(end.try_send(Err(refused))),
+        Ok(Err(rejected)) => return drop(end.try_send(Err(rejected))),
         Err(_) => return drop(end.try_send(Err(wire::invalid("no hello came in time")))),
     };
     let stream = handle.next_stream();
     to_node.knows_executors = hello.supports_executors();
     to_node.knows_leaders = hello.sends_leadership();
-    let open = CoreRequest::Open {
+    let open = ReplicatorCoreRequest::Open {
         stream,
         hello,
         to_node,
@@ -341,7 +343,7 @@ async fn listen(
             message = incoming.next() => message,
             () = done.cancelled() => return,
         };
-        // A broken connection gets no answer.
+        // A broken connection gets no response.
         let Some(Ok(message)) = message else { break };
         if let Some(Message::Feed(Feed { traces, .. }) | Message::PackedFeed(PackedFeed { traces, .. })) =
             &message.message
@@ -357,7 +359,7 @@ async fn listen(
             }
         };
         let taken = tokio::select! {
-            taken = handle.forward(FromNode { stream, message }) => taken,
+            taken = handle.forward(InboundNodeMessage { stream, message }) => taken,
             () = done.cancelled() => return,
         };
         if taken.is_err() {
@@ -365,10 +367,10 @@ async fn listen(
         }
     }
     // Without a core there is nothing to close.
-    let _ = handle.request(CoreRequest::Close { stream }).await;
+    let _ = handle.request(ReplicatorCoreRequest::Close { stream }).await;
 }
 
-async fn first(incoming: &mut Streaming<ReplicateLogRequest>) -> Result<NodeHandshake, Status> {
+async fn receive_hello(incoming: &mut Streaming<ReplicateLogRequest>) -> Result<NodeHandshake, Status> {
     match incoming.next().await {
         Some(message) => NodeHandshake::decode(&message?).map_err(wire::malformed),
         None => Err(wire::invalid("the stream ended before hello")),

@@ -14,14 +14,14 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
-use crate::runtime::grpc::watchers::Watchers;
-use crate::runtime::handle::Handle;
+use crate::runtime::grpc::watchers::WatcherRegistry;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
 /// See [`ResultLog`].
 pub(in crate::runtime) struct ResultLogService {
-    pub(super) handle: Handle,
+    pub(super) handle: ReplicatorCoreHandle,
     pub(super) hashes: ResultHashes,
-    pub(super) watchers: Watchers,
+    pub(super) watchers: WatcherRegistry,
 }
 
 #[tonic::async_trait]
@@ -43,12 +43,12 @@ impl ResultLog for ResultLogService {
             executed_index: status.executed.index.0,
         };
         let message = response.encode_to_vec();
-        let (mut outlet, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
+        let (mut writer, body) = PacedBodyWriter::open(Some(Arc::clone(&slot)));
         // If the client has gone, writing does not wait.
         slot.spawn(async move {
-            outlet.write(&prefix(message.len())).await;
-            outlet.write(&message).await;
-            outlet.complete_with(&Status::ok(""));
+            writer.write(&prefix(message.len())).await;
+            writer.write(&message).await;
+            writer.complete_with(&Status::ok(""));
         });
         Ok(respond(GetResultHashesResponse::default(), Body::new(body)))
     }

@@ -1,7 +1,7 @@
 //! The task of a watch or read: it sends the batches of a cursor as fast as its client reads.
 //!
 //! The next batch is read only when the connection has written the previous. A message has no operations only if it is
-//! [due](Sending::is_due).
+//! [due](ReadStreamTask::is_due).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
-use crate::runtime::grpc::contact::Contact;
-use crate::runtime::grpc::message::Message;
-use crate::runtime::grpc::watchers::{Watch, Watchers};
+use crate::runtime::grpc::contact::LeaderContactMonitor;
+use crate::runtime::grpc::message::OutgoingReadMessage;
+use crate::runtime::grpc::watchers::{WatchRegistration, WatcherRegistry};
 
 /// On request, a watch sends a message without operations after this time without any message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,19 +29,19 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the tasks of the watches and reads of a port, and has the state that they share.
-pub(super) struct Sender {
+pub(super) struct ReadStreamSpawner {
     pub(super) reader: Arc<OperationReader>,
-    pub(super) watchers: Watchers,
-    pub(super) contact: Contact,
+    pub(super) watchers: WatcherRegistry,
+    pub(super) contact: LeaderContactMonitor,
     pub(super) stopping: CancellationToken,
 }
 
 /// The options of a watch or read, apart from the operations that its cursor selects.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(super) struct Call {
+pub(super) struct ReadStreamOptions {
     /// Absent for a read.
-    pub(super) watch: Option<Watch>,
+    pub(super) watch: Option<WatchRegistration>,
     /// The token that continues after the operations that were sent, once it is known.
     pub(super) token: Option<Token>,
     /// The operation of the client's token is not known to be in this log yet.
@@ -57,13 +57,13 @@ pub(super) struct Call {
 }
 
 /// A watch or read in progress.
-struct Sending {
-    sender: Arc<Sender>,
-    call: Call,
+struct ReadStreamTask {
+    spawner: Arc<ReadStreamSpawner>,
+    options: ReadStreamOptions,
     cursor: Cursor,
     outlet: PacedBodyWriter,
     /// The last message that was begun.
-    message: Option<Message>,
+    message: Option<OutgoingReadMessage>,
     /// The last erasure before the cursor's latest step.
     last_erasure: OperationIndex,
     began: Instant,
@@ -71,18 +71,18 @@ struct Sending {
     sent_at: Instant,
 }
 
-impl Sender {
+impl ReadStreamSpawner {
     /// Starts a task that sends the operations, until the client disconnects or the process shuts down.
     pub(super) fn start<M>(
         self: &Arc<Self>,
         slot: &Arc<StreamSlot>,
         cursor: Cursor,
-        call: Call,
+        options: ReadStreamOptions,
     ) -> Response<PlaceholderStream<M>> {
         let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
-        let sending = Sending {
-            sender: Arc::clone(self),
-            call,
+        let sending = ReadStreamTask {
+            spawner: Arc::clone(self),
+            options,
             cursor,
             outlet,
             message: None,
@@ -95,18 +95,18 @@ impl Sender {
     }
 }
 
-impl Sending {
+impl ReadStreamTask {
     /// Sends all operations, and then the final status. A client that does not read up to that status keeps its slot, because its
     /// connection still uses memory.
     async fn run(mut self) {
-        let sender = Arc::clone(&self.sender);
+        let sender = Arc::clone(&self.spawner);
         let mut closed = pin!(self.outlet.closed());
         let mut ended = tokio::select! {
             ended = self.send_all() => ended,
             () = &mut closed => return,
             () = sender.stopping.cancelled() => Err(ReadError::Stopping.into()),
         };
-        self.call.watch = None;
+        self.options.watch = None;
         if let Err(status) = &ended {
             sender.watchers.ended(status);
         }
@@ -125,17 +125,17 @@ impl Sending {
     }
 
     async fn send_all(&mut self) -> Result<(), Status> {
-        if let Some(token) = self.call.token.filter(|_| self.call.is_unchecked) {
+        if let Some(token) = self.options.token.filter(|_| self.options.is_unchecked) {
             Box::pin(self.check(token)).await?;
         }
-        if self.call.awaits_leader {
+        if self.options.awaits_leader {
             Box::pin(self.await_leader()).await?;
-            self.call.awaits_leader = false;
+            self.options.awaits_leader = false;
         }
         loop {
-            self.last_erasure = *self.sender.reader.log().last_erasure().borrow();
+            self.last_erasure = *self.spawner.reader.log().last_erasure().borrow();
             let step = self.cursor.step().await?;
-            if let Some(watch) = &self.call.watch {
+            if let Some(watch) = &self.options.watch {
                 match &step {
                     Step::Found(batch) => watch.set_next(batch.span.first),
                     Step::Idle if self.cursor.has_filter() => watch.set_idle(),
@@ -168,7 +168,7 @@ impl Sending {
     }
 
     async fn await_leader(&mut self) -> Result<(), Status> {
-        let sender = Arc::clone(&self.sender);
+        let sender = Arc::clone(&self.spawner);
         loop {
             tokio::select! {
                 biased;
@@ -182,7 +182,7 @@ impl Sending {
 
     /// Waits until the operation of a token is known to be in this log.
     async fn check(&mut self, token: Token) -> Result<(), Status> {
-        let reader = Arc::clone(&self.sender.reader);
+        let reader = Arc::clone(&self.spawner.reader);
         match self.cursor.end() {
             // The token is beyond the end of the read. Only its cluster can be checked.
             Some(to) if token.index > to => return Ok(token.check_cluster_known(reader.log()).await?),
@@ -208,19 +208,19 @@ impl Sending {
         if self.cursor.end().is_none() {
             // The first message is sent at once, because some proxies hold back the start of a response until then.
             let begins = is_first && matches!(step, Step::Idle);
-            begins && (self.call.needs_message || self.call.keep_alive)
-                || self.call.keep_alive && silence >= KEEP_ALIVE_INTERVAL
+            begins && (self.options.needs_message || self.options.keep_alive)
+                || self.options.keep_alive && silence >= KEEP_ALIVE_INTERVAL
         } else {
             // The last message says how far the search has reached.
-            self.call.needs_message && (self.cursor.is_done() || silence >= PROGRESS_INTERVAL)
+            self.options.needs_message && (self.cursor.is_done() || silence >= PROGRESS_INTERVAL)
         }
     }
 
     /// Resolves when a keep-alive message is due, or fails when the replicator has lost contact with the cluster.
     fn idle(&self, committed_at: Option<Instant>) -> impl Future<Output = Result<(), Status>> + use<> {
-        let sender = Arc::clone(&self.sender);
+        let sender = Arc::clone(&self.spawner);
         let began = self.began;
-        let keep_alive = self.call.keep_alive;
+        let keep_alive = self.options.keep_alive;
         let is_first = self.message.is_none();
         let next = self.sent_at + KEEP_ALIVE_INTERVAL;
         let due = if is_first { self.began } else { next };
@@ -236,15 +236,15 @@ impl Sending {
     /// Sends a message, and waits until the connection has written it. No operation is kept for a client that does not read.
     async fn send(&mut self, batch: Option<Batch>) -> Result<(), Status> {
         let fields = self.fields().await;
-        let message = self.message.insert(Message::new(batch, fields));
+        let message = self.message.insert(OutgoingReadMessage::new(batch, fields));
         self.sent_at = Instant::now();
         tokio::select! {
             biased;
-            sent = message.send(&mut self.outlet, &self.cursor, self.sender.reader.copies()) => sent?,
+            sent = message.send(&mut self.outlet, &self.cursor, self.spawner.reader.copies()) => sent?,
             dropped = self.cursor.overtaken(), if !self.cursor.is_done() => return Err(dropped.into()),
         }
         // The progress is recorded only after the write, so that a message that the client does not take counts as lag.
-        if let Some(watch) = &self.call.watch {
+        if let Some(watch) = &self.options.watch {
             watch.set_next(self.cursor.next());
         }
         Ok(())
@@ -254,8 +254,8 @@ impl Sending {
     async fn fields(&mut self) -> Vec<u8> {
         let commit_index = self.cursor.commit().0;
         let searched_through = Some(self.cursor.next().saturating_sub(1).0.min(commit_index));
-        let since_index = self.call.since_index.unwrap_or_default().0;
-        if self.call.watch.is_none() {
+        let since_index = self.options.since_index.unwrap_or_default().0;
+        if self.options.watch.is_none() {
             let fields = ReadResponse {
                 operations: Vec::new(),
                 commit_index,
@@ -264,16 +264,16 @@ impl Sending {
             };
             return fields.encode_to_vec();
         }
-        self.call.token = self.cursor.token(self.call.token).await;
+        self.options.token = self.cursor.token(self.options.token).await;
         let fields = WatchResponse {
             operations: Vec::new(),
             commit_index,
             resume_token: self
-                .call
+                .options
                 .token
                 .map_or_else(String::new, |token| token.to_string()),
             last_erasure: self.last_erasure.0,
-            awaits_leader: self.call.awaits_leader,
+            awaits_leader: self.options.awaits_leader,
             searched_through,
             since_index,
         };

@@ -27,29 +27,29 @@ use tonic_reflection::server::Builder as Reflection;
 use tower::util::MapResponseLayer;
 
 use crate::runtime::grpc::operation_log::OperationLogService;
-use crate::runtime::grpc::relayed::WithRelayed;
+use crate::runtime::grpc::relayed::RelayedCallRouter;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
-use crate::runtime::grpc::shared::Shared;
-use crate::runtime::listen::Listener;
+use crate::runtime::grpc::shared::ReplicatorGrpcState;
+use crate::runtime::listen::TcpOrUnixListener;
 
-/// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
+/// An idle connection is pinged at this interval, so that dead clients do not keep their slots.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
 /// A connection may have this many calls more than there are slots for readers. A client waits for a stream beyond that, instead of
-/// getting an answer.
+/// getting a response.
 const OTHER_STREAMS_MAX: u32 = 128;
 /// The node's pulls wait on one connection. It gets as many streams again, so that some are left for acknowledgements and other calls.
 const CONSUMER_STREAMS_MAX: u32 = 2 * PULLS_MAX;
 
 /// The services of a port, in addition to health and reflection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Services {
+pub(in crate::runtime) struct PortServices {
     /// The services for clients: `OperationLog` and `ResultLog`.
     pub(in crate::runtime) operation_log: bool,
     pub(in crate::runtime) replicator: bool,
 }
 
-impl Services {
+impl PortServices {
     /// The name of the port in metrics and log lines.
     fn port(self) -> &'static str {
         if self.operation_log { "clients" } else { "node" }
@@ -78,9 +78,9 @@ impl Services {
 
 /// Serves until `stop` is cancelled. Open calls have to end by themselves.
 pub(in crate::runtime) async fn serve(
-    listener: Listener,
-    services: Services,
-    shared: Shared,
+    listener: TcpOrUnixListener,
+    services: PortServices,
+    shared: ReplicatorGrpcState,
     routes: Routes,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
@@ -104,7 +104,7 @@ pub(in crate::runtime) async fn serve(
         .layer(MapResponseLayer::new(streams::grpc::attach_body))
         .add_routes(routes);
     match listener {
-        Listener::Tcp(listener) => {
+        TcpOrUnixListener::Tcp(listener) => {
             // Clients must not keep the node from its replicator.
             let incoming = if services.replicator {
                 connections.bound_with_reserve(services.port(), listener)
@@ -116,7 +116,7 @@ pub(in crate::runtime) async fn serve(
                 .serve_with_incoming_shutdown(incoming, stop.cancelled())
                 .await
         }
-        Listener::Unix(listener, _file) => {
+        TcpOrUnixListener::Unix(listener, _file) => {
             let incoming = UnixListenerStream::new(listener);
             server
                 .serve_with_incoming_shutdown(incoming, stop.cancelled())
@@ -127,11 +127,11 @@ pub(in crate::runtime) async fn serve(
 
 /// The services of one port.
 pub(in crate::runtime) fn routes(
-    services: Services,
-    shared: &Shared,
+    services: PortServices,
+    shared: &ReplicatorGrpcState,
     health: &HealthReporter,
 ) -> Result<Routes, tonic_reflection::server::Error> {
-    let Shared { handle, watchers, .. } = shared;
+    let ReplicatorGrpcState { handle, watchers, .. } = shared;
     let reflection = || {
         let mut reflection = Reflection::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -163,20 +163,20 @@ pub(in crate::runtime) fn routes(
         OperationLogService::new(handle.clone(), watchers.clone(), Arc::clone(&shared.reader));
     let operation_log = OperationLogServer::new(operation_log).accept_compressed(Gzip);
     if services.operation_log {
-        routes = routes.add_service(InterceptedService::new(operation_log.clone(), of_client));
+        routes = routes.add_service(InterceptedService::new(operation_log.clone(), admit_client));
         let service = ResultLogService {
             handle: handle.clone(),
             hashes: shared.hashes.clone(),
             watchers: watchers.clone(),
         };
         let service = ResultLogServer::new(service).accept_compressed(Gzip);
-        routes = routes.add_service(InterceptedService::new(service, of_client));
+        routes = routes.add_service(InterceptedService::new(service, admit_client));
     }
     if services.replicator {
         let service = ReplicatorServer::new(ReplicatorService::new(shared))
             .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let service = WithRelayed {
+        let service = RelayedCallRouter {
             replicator: service,
             operation_log,
             handle: handle.clone(),
@@ -187,8 +187,8 @@ pub(in crate::runtime) fn routes(
     Ok(routes)
 }
 
-/// Refuses clients for whom the port has no connections left.
-fn of_client(request: Request<()>) -> Result<Request<()>, Status> {
+/// Rejects clients for whom the port has no connections left.
+fn admit_client(request: Request<()>) -> Result<Request<()>, Status> {
     if CallerConnection::of(request.extensions()).is_none_or(CallerConnection::admit) {
         return Ok(request);
     }
@@ -199,7 +199,7 @@ fn of_client(request: Request<()>) -> Result<Request<()>, Status> {
 /// Reports the health of a port (service "") and of its services by their full names. The port and the services for clients serve
 /// while the replicator is ready. `Replicator` always serves, because the replicator needs its node to become ready.
 pub(in crate::runtime) async fn report_health(
-    services: Services,
+    services: PortServices,
     health: HealthReporter,
     mut ready: tokio::sync::watch::Receiver<bool>,
 ) {

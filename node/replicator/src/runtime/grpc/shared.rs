@@ -10,14 +10,14 @@ use raftlog_history::subjects::SubjectIndex;
 use raftlog_net::listener::ConnectionLimiter;
 
 use crate::runtime::consumers::ConsumerRuntime;
-use crate::runtime::grpc::watchers::Watchers;
-use crate::runtime::handle::Handle;
+use crate::runtime::grpc::watchers::WatcherRegistry;
+use crate::runtime::handle::ReplicatorCoreHandle;
 
 #[derive(Clone)]
-pub(in crate::runtime) struct Shared {
-    pub(in crate::runtime) handle: Handle,
+pub(in crate::runtime) struct ReplicatorGrpcState {
+    pub(in crate::runtime) handle: ReplicatorCoreHandle,
     pub(in crate::runtime) reader: Arc<OperationReader>,
-    pub(in crate::runtime) watchers: Watchers,
+    pub(in crate::runtime) watchers: WatcherRegistry,
     pub(in crate::runtime) hashes: ResultHashes,
     pub(in crate::runtime) subjects: SubjectIndex,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,

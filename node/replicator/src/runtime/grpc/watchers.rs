@@ -24,18 +24,18 @@ const IDLE: u64 = 0;
 /// Quantiles of the lag in the metrics, as per cent and as the label.
 const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 
-/// Clones share their values.
+/// The slots, open watches and metrics of clients that watch or read. Clones share them.
 #[derive(Debug, Clone)]
-pub(in crate::runtime) struct Watchers {
+pub(in crate::runtime) struct WatcherRegistry {
     max: u32,
     /// The common slots are those of `--watchers-max`.
     slots: Arc<StreamLimiter>,
-    watches: Arc<Mutex<Watches>>,
-    metrics: Metrics,
+    watches: Arc<Mutex<OpenWatchTable>>,
+    metrics: WatcherMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct WatcherMetrics {
         /// Clients that watch or read operations
         connected: Gauge = "raft_replicator_watchers",
         /// Maximum number of watches, without the places that are reserved for archivers and finite reads
@@ -47,34 +47,34 @@ raftlog_metrics::declare! {
         /// Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator
         without_contact: Counter = "raftlog_replicator_watchers_without_contact",
         /// Committed operations that are not sent to a watch yet, as quantiles over all watches; 1 is the slowest watch. Operations that wait unread in the buffers of a client count as sent
-        lags: Family<Quantile, Gauge> = "raft_replicator_watch_lag_operations",
+        lags: Family<QuantileLabel, Gauge> = "raft_replicator_watch_lag_operations",
     }
 }
 
 #[derive(Debug, Default)]
-struct Watches {
+struct OpenWatchTable {
     last_id: u64,
-    by_id: BTreeMap<u64, Progress>,
+    by_id: BTreeMap<u64, WatchProgress>,
 }
 
 /// The progress of a watch.
 #[derive(Debug)]
-struct Progress {
+struct WatchProgress {
     peer: Option<SocketAddr>,
     next: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Quantile {
+struct QuantileLabel {
     quantile: &'static str,
 }
 
 /// An open watch, until this is dropped.
 #[derive(Debug)]
-pub(in crate::runtime) struct Watch {
+pub(in crate::runtime) struct WatchRegistration {
     id: u64,
     next: Arc<AtomicU64>,
-    watches: Arc<Mutex<Watches>>,
+    watches: Arc<Mutex<OpenWatchTable>>,
 }
 
 /// A watch in `/status`.
@@ -88,10 +88,10 @@ pub(in crate::runtime) struct WatchStatus {
     lag: u64,
 }
 
-impl Watchers {
+impl WatcherRegistry {
     /// Allows `max` watches, on at most half of the connections of a port.
     pub(in crate::runtime) fn new(max: u32, port_connections_max: usize) -> Self {
-        let metrics = Metrics::default();
+        let metrics = WatcherMetrics::default();
         metrics.limit.set(max.into());
         Self {
             max,
@@ -131,17 +131,21 @@ impl Watchers {
         })
     }
 
-    pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
+    pub(in crate::runtime) fn watch(
+        &self,
+        peer: Option<SocketAddr>,
+        next: OperationIndex,
+    ) -> WatchRegistration {
         let mut watches = locked(&self.watches);
         watches.last_id += 1;
         let id = watches.last_id;
         let next = Arc::new(AtomicU64::new(next.0));
-        let progress = Progress {
+        let progress = WatchProgress {
             peer,
             next: Arc::clone(&next),
         };
         watches.by_id.insert(id, progress);
-        Watch {
+        WatchRegistration {
             id,
             next,
             watches: Arc::clone(&self.watches),
@@ -160,7 +164,7 @@ impl Watchers {
     /// All open watches, those that lag furthest behind first.
     fn all(&self, commit: OperationIndex) -> Vec<WatchStatus> {
         let watches = locked(&self.watches);
-        let listed = |progress: &Progress| {
+        let listed = |progress: &WatchProgress| {
             let next_index = match progress.next.load(Ordering::Relaxed) {
                 IDLE => commit.saturating_add(1),
                 next => OperationIndex(next),
@@ -190,24 +194,27 @@ impl Watchers {
         lags.reverse();
         for (per_cent, quantile) in QUANTILES {
             let lag = i64::try_from(at_quantile(&lags, per_cent)).unwrap_or(i64::MAX);
-            self.metrics.lags.get_or_create(&Quantile { quantile }).set(lag);
+            self.metrics
+                .lags
+                .get_or_create(&QuantileLabel { quantile })
+                .set(lag);
         }
     }
 }
 
-impl Watch {
+impl WatchRegistration {
     /// Records the first operation that the connection has not taken.
     pub(in crate::runtime) fn set_next(&self, next: OperationIndex) {
         self.next.store(next.0, Ordering::Relaxed);
     }
 
-    /// Records that the client lacks nothing until [`Watch::set_next`], however many operations are committed that its filter leaves out.
+    /// Records that the client lacks nothing until [`WatchRegistration::set_next`], however many operations are committed that its filter leaves out.
     pub(in crate::runtime) fn set_idle(&self) {
         self.next.store(IDLE, Ordering::Relaxed);
     }
 }
 
-impl Drop for Watch {
+impl Drop for WatchRegistration {
     fn drop(&mut self) {
         locked(&self.watches).by_id.remove(&self.id);
     }
@@ -246,7 +253,7 @@ mod tests {
 
     #[test]
     fn slowest_watches_are_listed_up_to_a_limit() {
-        let watchers = Watchers::new(100, 2);
+        let watchers = WatcherRegistry::new(100, 2);
         let peer = "127.0.0.1:7".parse().ok();
         let mut open: Vec<_> = (1..=100)
             .map(|next| watchers.watch(peer, OperationIndex(next)))
@@ -272,12 +279,12 @@ mod tests {
 
     #[test]
     fn each_kind_of_call_has_slots_when_the_others_have_taken_all_they_can() {
-        let watchers = Watchers::new(3, 2);
+        let watchers = WatcherRegistry::new(3, 2);
         let all = |kind| std::iter::from_fn(|| watchers.slot(kind, None).ok()).collect::<Vec<_>>();
         let mut readers = all(StreamSlotKind::Following);
-        let refused = watchers.slot(StreamSlotKind::Following, None).unwrap_err();
-        assert_eq!(refused.code(), Code::ResourceExhausted);
-        assert!(refused.message().contains("--watchers-max"), "{refused:?}");
+        let rejected = watchers.slot(StreamSlotKind::Following, None).unwrap_err();
+        assert_eq!(rejected.code(), Code::ResourceExhausted);
+        assert!(rejected.message().contains("--watchers-max"), "{rejected:?}");
         assert_eq!(
             (watchers.metrics.connected.get(), watchers.metrics.refused.get()),
             (3, 2)

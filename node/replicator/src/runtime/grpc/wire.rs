@@ -13,11 +13,11 @@ use raftlog_replicate_log::relayed::OUTSIDE_PREFIXES;
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
 
-use crate::core::{OperationPosition, Refusal, Status};
+use crate::core::{NodeStreamRejection, OperationPosition, ReplicatorCoreStatus};
 
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
 pub(in crate::runtime) fn log_status(
-    status: &Status,
+    status: &ReplicatorCoreStatus,
     dropped: OperationPosition,
     disconnected: Duration,
 ) -> v1::GetLogStatusResponse {
@@ -51,31 +51,33 @@ pub(in crate::runtime) fn log_status(
 }
 
 /// The status that ends a node's stream.
-pub(in crate::runtime) fn refused(refusal: &Refusal) -> tonic::Status {
-    let (code, reason) = match refusal {
-        Refusal::WrongCluster { .. } | Refusal::OtherPast { .. } => {
+pub(in crate::runtime) fn rejected(rejection: &NodeStreamRejection) -> tonic::Status {
+    let (code, reason) = match rejection {
+        NodeStreamRejection::WrongCluster { .. } | NodeStreamRejection::DivergedHistory { .. } => {
             (Code::FailedPrecondition, reason::WRONG_CLUSTER)
         }
-        Refusal::WrongNode { .. } => (Code::FailedPrecondition, reason::WRONG_MEMBER),
-        Refusal::Protocol { .. } => (Code::InvalidArgument, reason::INVALID_REQUEST),
-        Refusal::NeedsState { .. } | Refusal::NotRestored { .. } => (Code::Aborted, reason::NO_SNAPSHOT),
-        Refusal::Replaced { .. } => (Code::Aborted, reason::REPLACED),
-        Refusal::Stopping => return stopping(),
+        NodeStreamRejection::WrongNode { .. } => (Code::FailedPrecondition, reason::WRONG_MEMBER),
+        NodeStreamRejection::Protocol { .. } => (Code::InvalidArgument, reason::INVALID_REQUEST),
+        NodeStreamRejection::NeedsState { .. } | NodeStreamRejection::NotRestored { .. } => {
+            (Code::Aborted, reason::NO_SNAPSHOT)
+        }
+        NodeStreamRejection::Replaced { .. } => (Code::Aborted, reason::REPLACED),
+        NodeStreamRejection::Stopping => return stopping(),
     };
-    status(code, reason, refusal.to_string())
+    status(code, reason, rejection.to_string())
 }
 
 /// The status of a call about consumers that has failed.
-pub(in crate::runtime) fn consumer_refused(refusal: &raftlog_consumers::Refusal) -> tonic::Status {
+pub(in crate::runtime) fn consumer_rejected(rejection: &raftlog_consumers::Refusal) -> tonic::Status {
     use raftlog_consumers::Refusal;
-    let code = match refusal {
+    let code = match rejection {
         Refusal::Invalid(_) => Code::InvalidArgument,
         Refusal::Forbidden(_) => Code::PermissionDenied,
         Refusal::OutsidePrefixes(outside) => {
-            let mut refused = status(Code::PermissionDenied, refusal.reason(), refusal.to_string());
+            let mut rejected = status(Code::PermissionDenied, rejection.reason(), rejection.to_string());
             let lines = BinaryMetadataValue::from_bytes(outside.join("\n").as_bytes());
-            refused.metadata_mut().insert_bin(OUTSIDE_PREFIXES, lines);
-            return refused;
+            rejected.metadata_mut().insert_bin(OUTSIDE_PREFIXES, lines);
+            return rejected;
         }
         Refusal::NoSuchConsumer(_) => Code::NotFound,
         Refusal::OtherOrder(_)
@@ -86,12 +88,12 @@ pub(in crate::runtime) fn consumer_refused(refusal: &raftlog_consumers::Refusal)
         | Refusal::FeatureUnavailable(_) => Code::FailedPrecondition,
         Refusal::Busy(_) => Code::ResourceExhausted,
         Refusal::OutOfRange { first, .. } | Refusal::NotKept(first) => {
-            return no_longer_held(first.0, refusal.to_string());
+            return no_longer_held(first.0, rejection.to_string());
         }
         Refusal::NotLeading => Code::Unavailable,
         Refusal::LeadershipLost => Code::Aborted,
     };
-    status(code, refusal.reason(), refusal.to_string())
+    status(code, rejection.reason(), rejection.to_string())
 }
 
 pub(in crate::runtime) fn stopping() -> tonic::Status {

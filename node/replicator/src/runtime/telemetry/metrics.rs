@@ -12,17 +12,17 @@ use raftlog_history::AuditStatus;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::core::Status;
+use crate::core::ReplicatorCoreStatus;
 
 /// The settings that all replicators of a cluster should share.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ExecutorSettings {
+struct ExecutorSettingsLabels {
     executor: &'static str,
     execute_on: &'static str,
 }
 
 raftlog_metrics::declare! {
-    pub(in crate::runtime) struct Metrics {
+    pub(in crate::runtime) struct ReplicatorMetrics {
         /// First operation index in the log; 0 if the log is empty
         first: Gauge = "raft_replicator_first_index",
         /// The node has snapshots up to this operation index, and needs no earlier operation
@@ -43,7 +43,7 @@ raftlog_metrics::declare! {
         /// Last operation index on this replicator's disk
         persisted: Gauge = "raft_replicator_persisted_index",
         /// 1, with the values of `--executor` and `--execute-on` as labels
-        settings: Family<ExecutorSettings, Gauge> = "raftlog_replicator_executor_info",
+        settings: Family<ExecutorSettingsLabels, Gauge> = "raftlog_replicator_executor_info",
         /// Operations at the executor
         executing: Gauge = "raft_replicator_executing_operations",
         /// Parked operations that the replicator holds. With `--execute-on leader`, all replicators hold the same
@@ -99,10 +99,10 @@ raftlog_metrics::declare! {
     }
 }
 
-impl Metrics {
+impl ReplicatorMetrics {
     /// Publishes the settings of the executor.
     pub(in crate::runtime) fn configured(&self, executor: ExecutorKind, execute_on: ExecuteOn) {
-        let settings = ExecutorSettings {
+        let settings = ExecutorSettingsLabels {
             executor: executor.name(),
             execute_on: match execute_on {
                 ExecuteOn::EveryNode => "every-node",
@@ -113,7 +113,12 @@ impl Metrics {
     }
 
     /// Updates the gauges.
-    pub(in crate::runtime) fn refresh(&self, status: &Status, disconnected: Duration, space: VolumeSpace) {
+    pub(in crate::runtime) fn refresh(
+        &self,
+        status: &ReplicatorCoreStatus,
+        disconnected: Duration,
+        space: VolumeSpace,
+    ) {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         self.first.set(number(status.first_index.0));

@@ -2,4 +2,4 @@
 
 pub(super) mod metrics;
 pub(super) mod probe;
-pub(super) mod story;
+pub(super) mod trace_lines;

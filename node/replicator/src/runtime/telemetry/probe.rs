@@ -15,17 +15,17 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::core::{OperationPosition, Readiness};
+use crate::core::{OperationPosition, ReplicatorReadiness};
 use crate::runtime::consumers::ConsumerRuntime;
-use crate::runtime::executor_status::{self, ExecutorBody};
-use crate::runtime::grpc::watchers::{WatchStatus, Watchers};
-use crate::runtime::handle::Handle;
-use crate::runtime::telemetry::metrics::Metrics;
+use crate::runtime::executor_status::{self, ExecutorStatusBody};
+use crate::runtime::grpc::watchers::{WatchStatus, WatcherRegistry};
+use crate::runtime::handle::ReplicatorCoreHandle;
+use crate::runtime::telemetry::metrics::ReplicatorMetrics;
 
-/// The JSON of `/status`, to which `security` is added: see [`Guard::to_json`]. Identities are 16 hex digits, `null` until the replicator has met a node; indexes
+/// The JSON of `/status`, to which `security` is added: see [`AccessGuard::to_json`]. Identities are 16 hex digits, `null` until the replicator has met a node; indexes
 /// are operation indexes, 0 before the first operation.
 #[derive(Debug, Serialize)]
-struct StatusBody {
+struct ReplicatorStatusBody {
     /// The number of the replicator's node.
     node: NodeNumber,
     /// `--name`.
@@ -76,9 +76,9 @@ struct StatusBody {
     disk_bytes: u64,
     /// Bytes on that volume that processes can still use.
     disk_free_bytes: u64,
-    executor: ExecutorBody,
+    executor: ExecutorStatusBody,
     /// The part of the log that is kept for clients that watch.
-    history: HistoryBody,
+    history: HistoryStatusBody,
     /// Number of open watches.
     watches: usize,
     /// The watches that lag furthest behind.
@@ -86,8 +86,8 @@ struct StatusBody {
 }
 
 #[derive(Debug, Serialize)]
-struct HistoryBody {
-    /// Maximum size of the log that is kept for them.
+struct HistoryStatusBody {
+    /// Maximum size of the log that is kept for clients that watch.
     room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
     cut_short: bool,
@@ -97,7 +97,7 @@ struct HistoryBody {
     unverified_bytes: u64,
     /// The size of the chunks.
     chunk_bytes: u64,
-    /// The node may give up the operations up to here; `null` unless the replicator has promised to keep all operations.
+    /// The node may discard the operations up to here; `null` unless the replicator has promised to keep all operations.
     kept_through: Option<OperationIndex>,
     /// The operations up to here are in chunks; `null` without that promise.
     sealed_through: Option<OperationIndex>,
@@ -107,14 +107,14 @@ struct HistoryBody {
     damaged_last: Option<OperationIndex>,
 }
 
-/// See [`Probe`].
+/// See [`HealthProbe`].
 pub(in crate::runtime) struct ReplicatorProbe {
     pub(in crate::runtime) node: NodeNumber,
     pub(in crate::runtime) name: String,
-    pub(in crate::runtime) handle: Handle,
+    pub(in crate::runtime) handle: ReplicatorCoreHandle,
     pub(in crate::runtime) executor: watch::Receiver<ExecutorStatus>,
-    pub(in crate::runtime) metrics: Metrics,
-    pub(in crate::runtime) watchers: Watchers,
+    pub(in crate::runtime) metrics: ReplicatorMetrics,
+    pub(in crate::runtime) watchers: WatcherRegistry,
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) volume: VolumeMonitor,
     pub(in crate::runtime) registry: Registry,
@@ -135,7 +135,7 @@ impl ReplicatorProbe {
 impl HealthProbe for ReplicatorProbe {
     fn ready(&self) -> ProbeResult {
         let readiness = self.handle.status().readiness;
-        let executor = executor_status::remark(&self.executor());
+        let executor = executor_status::readiness_suffix(&self.executor());
         ProbeResult {
             is_ok: readiness.ready,
             why: reason(&readiness, self.handle.disconnected()) + &executor,
@@ -149,7 +149,7 @@ impl HealthProbe for ReplicatorProbe {
         let space = self.volume.space();
         let hash = |position: OperationPosition| format!("{:016x}", position.running_hash);
         let damaged = status.history.and_then(|kept| kept.damaged);
-        let body = StatusBody {
+        let body = ReplicatorStatusBody {
             node: self.node,
             name: self.name.clone(),
             version: raftlog_version::VERSION,
@@ -177,7 +177,7 @@ impl HealthProbe for ReplicatorProbe {
             disk_full: status.disk_full,
             disk_bytes: space.bytes,
             disk_free_bytes: space.free_bytes,
-            history: HistoryBody {
+            history: HistoryStatusBody {
                 room_bytes: status.history_room_bytes,
                 cut_short: status.history_cut_short,
                 retain_all: status.retain_all,
@@ -219,7 +219,7 @@ impl HealthProbe for ReplicatorProbe {
 }
 
 /// The reason of a readiness, with the time since the replicator lost its node.
-fn reason(readiness: &Readiness, disconnected: Duration) -> String {
+fn reason(readiness: &ReplicatorReadiness, disconnected: Duration) -> String {
     let reason = readiness.reason.clone();
     if readiness.ready && disconnected > Duration::ZERO {
         reason + &format!("; node is not connected (for {} s)", disconnected.as_secs())

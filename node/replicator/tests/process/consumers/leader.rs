@@ -19,21 +19,21 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::history::start;
-use crate::mock_node::{Log, MockNode, NODE_1};
-use crate::program::{LONG, Program};
+use crate::mock_node::{MockNode, MockNodeLog, NODE_1};
+use crate::program::{TestReplicatorProcess, WAIT_TIMEOUT};
 
-/// The answers of the other members about history.
-pub(super) enum Others {
-    Have(ReplicatorClient<Channel>),
-    Say(Option<Outcome>),
+/// The responses of the other members about history.
+pub(super) enum MockPeerHistory {
+    Replicator(ReplicatorClient<Channel>),
+    FixedOutcome(Option<Outcome>),
 }
 
-pub(super) struct Leader {
-    pub(super) program: Arc<Program>,
+pub(super) struct ConsumerLeaderFixture {
+    pub(super) program: Arc<TestReplicatorProcess>,
     pub(super) node: MockNode,
     pub(super) client: ReplicatorClient<Channel>,
-    pub(super) log: Log,
-    pub(super) others: Others,
+    pub(super) log: MockNodeLog,
+    pub(super) peers: MockPeerHistory,
     /// The changes of all checkpoints.
     pub(super) table: Vec<Bytes>,
     /// As in the last progress.
@@ -43,7 +43,7 @@ pub(super) struct Leader {
     _directory: TempDir,
 }
 
-impl Leader {
+impl ConsumerLeaderFixture {
     pub(super) async fn start(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let program = start(directory.path(), &[&["--executor", "none"], flags].concat());
@@ -54,8 +54,8 @@ impl Leader {
             client: client.await.unwrap(),
             program: Arc::new(program),
             node,
-            log: Log::default(),
-            others: Others::Say(Some(Outcome::FirstIndex(0))),
+            log: MockNodeLog::default(),
+            peers: MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(0))),
             table: Vec::new(),
             is_watched: false,
             has_handed_over: false,
@@ -66,7 +66,7 @@ impl Leader {
 
     pub(super) async fn control(&self, event: Event) {
         let control = v1::ConsumersControl { event: Some(event) };
-        self.node.say(Message::Consumers(control)).await;
+        self.node.send(Message::Consumers(control)).await;
     }
 
     pub(super) async fn begin(&mut self) {
@@ -102,17 +102,17 @@ impl Leader {
                     index: self.log.0.len() as u64,
                     refused: false,
                 };
-                self.node.say(Message::ReadIndex(answer)).await;
+                self.node.send(Message::ReadIndex(answer)).await;
             }
             Answer::History(v1::HistoryRequest { id, question }) => {
-                let answer = Some(match &mut self.others {
-                    Others::Have(member) => {
+                let answer = Some(match &mut self.peers {
+                    MockPeerHistory::Replicator(member) => {
                         let member_id = NODE_1.member_id;
                         let asked =
                             member.read_own_history(v1::ReadOwnHistoryRequest { member_id, question });
                         asked.await.unwrap().into_inner()
                     }
-                    Others::Say(outcome) => v1::HistoryAnswer {
+                    MockPeerHistory::FixedOutcome(outcome) => v1::HistoryAnswer {
                         outcome: outcome.clone(),
                     },
                 });
@@ -133,7 +133,7 @@ impl Leader {
 
     /// Plays the node until a future is ready.
     pub(super) async fn during<T>(&mut self, future: impl Future<Output = T>) -> T {
-        let mut future = pin!(tokio::time::timeout(LONG, future));
+        let mut future = pin!(tokio::time::timeout(WAIT_TIMEOUT, future));
         loop {
             tokio::select! {
                 done = &mut future => return done.expect("it ends in time"),
@@ -185,7 +185,7 @@ impl Leader {
         }
     }
 
-    /// Asks until the status is accepted.
+    /// Polls the status until the condition accepts it.
     pub(super) async fn status(
         &mut self,
         name: &str,
@@ -203,7 +203,7 @@ impl Leader {
             if accepts(&status) {
                 return status;
             }
-            assert!(began.elapsed() < LONG, "{status:?}");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{status:?}");
         }
     }
 

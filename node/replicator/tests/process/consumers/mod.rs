@@ -13,13 +13,13 @@ use raftlog_proto::v1::{self, ConsumerStall};
 use tonic::{Code, Status};
 
 use crate::mock_node::{MockNode, NODE_1};
-use leader::{Leader, Others, leases, pull};
+use leader::{ConsumerLeaderFixture, MockPeerHistory, leases, pull};
 
 const FIRST: At = At::First(true);
 
 #[track_caller]
-fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, reason: &str) -> Status {
-    let status = answer.unwrap_err();
+fn assert_rejected<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, reason: &str) -> Status {
+    let status = response.unwrap_err();
     assert_eq!(
         (status.code(), reason_of(&status).as_deref()),
         (code, Some(reason)),
@@ -39,12 +39,12 @@ fn has_consumers(metrics: &[String]) -> bool {
 
 #[test_support::test]
 async fn workers_get_their_operations_and_metrics_show_what_is_pending() {
-    let mut leader = Leader::start(&["--retain-operations", "10"]).await;
+    let mut leader = ConsumerLeaderFixture::start(&["--retain-operations", "10"]).await;
     leader.commit(&["a/1", "", "$own", "b", "a/2", "a/1"]).await;
     // A call may arrive before its epoch.
     let early = tokio::spawn(leader.send(pull("all", 0)));
     leader.begin().await;
-    assert_refused(
+    assert_rejected(
         leader.during(early).await.unwrap(),
         Code::NotFound,
         reason::NO_SUCH_CONSUMER,
@@ -62,7 +62,7 @@ async fn workers_get_their_operations_and_metrics_show_what_is_pending() {
         assert_eq!(leader.pending(name).await, pending, "{name}");
     }
     let differs = leader.declare("a", &["b"], FIRST).await;
-    assert_refused(differs, Code::FailedPrecondition, reason::CONSUMER_DIFFERS);
+    assert_rejected(differs, Code::FailedPrecondition, reason::CONSUMER_DIFFERS);
     assert_eq!(sorted(leader.consume("a", 3).await), [1, 5, 6]);
     let metrics = leader.during(leader.scrape()).await;
     for line in [
@@ -136,7 +136,7 @@ async fn workers_get_their_operations_and_metrics_show_what_is_pending() {
 
 #[test_support::test]
 async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
-    let mut leader = Leader::start(&["--retain-all"]).await;
+    let mut leader = ConsumerLeaderFixture::start(&["--retain-all"]).await;
     leader.commit(&["a", "b", "", ""]).await;
     leader.begin().await;
     leader.declare("all", &[], FIRST).await.unwrap();
@@ -147,7 +147,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
         request: Some(pull("all", 0)),
         ..Default::default()
     };
-    assert_refused(
+    assert_rejected(
         leader.client.call_consumers(stranger).await,
         Code::Unavailable,
         reason::NO_REPLICATOR,
@@ -161,7 +161,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     let waiting = tokio::spawn(leader.send(pull("all", 60_000)));
     leader.status("all", |it| it.waiting_pulls == 1).await;
     leader.control(Event::Handover(true)).await;
-    assert_refused(
+    assert_rejected(
         leader.during(waiting).await.unwrap(),
         Code::Unavailable,
         reason::NO_LEADER,
@@ -184,7 +184,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
     leader.until(|leader| leader.is_watched).await;
     let (node, _) = MockNode::start(leader.program.clients, 4).await;
     leader.node = node;
-    assert_refused(
+    assert_rejected(
         leader.during(waiting).await.unwrap(),
         Code::Unavailable,
         reason::NO_LEADER,
@@ -204,7 +204,7 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
         leader.control(part(100..200)).await;
         leader.begin().await;
     }
-    assert_refused(
+    assert_rejected(
         leader.call(pull("all", 0)).await,
         Code::Unavailable,
         reason::NO_LEADER,
@@ -222,11 +222,11 @@ async fn consumers_are_served_only_in_an_epoch_of_the_current_stream() {
 
 #[test_support::test]
 async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
-    let mut member = Leader::start(&[]).await;
+    let mut member = ConsumerLeaderFixture::start(&[]).await;
     member.commit(&["a", "b", "", "$own", "a"]).await;
     member.node.progress(|it| it.durable_executed_index == 5).await;
     let snapshot = member.node.take_snapshot(1).await;
-    let mut leader = Leader::start(&[]).await;
+    let mut leader = ConsumerLeaderFixture::start(&[]).await;
     leader.node = MockNode::open(leader.program.clients, NODE_1).await;
     leader.node.position().await;
     leader
@@ -240,32 +240,32 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
 
     // No member has the first five.
     assert_eq!(leader.declare("kept", &[], FIRST).await.unwrap(), 5);
-    let refused = leader.declare("timed", &[], At::TimeMicros(77)).await;
+    let rejected = leader.declare("timed", &[], At::TimeMicros(77)).await;
     assert_eq!(
-        first_index_of(&assert_refused(refused, Code::OutOfRange, reason::OUT_OF_RANGE)),
+        first_index_of(&assert_rejected(rejected, Code::OutOfRange, reason::OUT_OF_RANGE)),
         Some(6)
     );
-    leader.others = Others::Say(Some(Outcome::FirstIndex(3)));
+    leader.peers = MockPeerHistory::FixedOutcome(Some(Outcome::FirstIndex(3)));
     leader.declare("stalled", &[], At::Index(1)).await.unwrap();
     let status = leader
         .status("stalled", |it| it.stalled() == ConsumerStall::OutOfRange)
         .await;
     assert_eq!((status.position, status.retention_used >= 1.0), (0, true));
-    let refused = assert_refused(
+    let rejected = assert_rejected(
         leader.call(pull("stalled", 0)).await,
         Code::OutOfRange,
         reason::OUT_OF_RANGE,
     );
-    assert_eq!(first_index_of(&refused), Some(3));
+    assert_eq!(first_index_of(&rejected), Some(3));
 
-    // Neither a busy member nor an invalid answer decides anything. A consumer that exists needs no start.
+    // Neither a busy member nor an invalid response decides anything. A consumer that exists needs no start.
     let beyond = v1::HistoryPart {
         through_index: 6,
         ..Default::default()
     };
     for outcome in [None, Some(Outcome::Part(beyond))] {
-        leader.others = Others::Say(outcome);
-        assert_refused(
+        leader.peers = MockPeerHistory::FixedOutcome(outcome);
+        assert_rejected(
             leader.declare("all", &[], FIRST).await,
             Code::ResourceExhausted,
             reason::BACKPRESSURE,
@@ -273,14 +273,14 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
         assert_eq!(leader.declare("kept", &[], FIRST).await.unwrap(), 5);
     }
 
-    leader.others = Others::Have(member.client.clone());
+    leader.peers = MockPeerHistory::Replicator(member.client.clone());
     assert_eq!(leader.declare("all", &[], FIRST).await.unwrap(), 0);
     assert_eq!(leader.declare("a", &["a"], At::TimeMicros(77)).await.unwrap(), 0);
     assert_eq!((leader.pending("all").await, leader.pending("a").await), (6, 3));
     assert_eq!(sorted(leader.consume("all", 6).await), [1, 2, 3, 5, 6, 7]);
     assert_eq!(leader.consume("a", 3).await, [1, 5, 6]);
 
-    // The answers that a member gives by itself.
+    // The responses that a member gives by itself.
     let count = || Some(Wanted::Count(true));
     let since = || Some(Wanted::SinceMicros(78));
     let part = |through_index, count| {
@@ -312,11 +312,11 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
             question: Some(question.clone()),
         };
         let asked = if is_replaced { &mut leader } else { &mut member };
-        let answer = asked.client.read_own_history(request).await;
+        let response = asked.client.read_own_history(request).await;
         if expected.is_some() {
-            assert_eq!(answer.unwrap().into_inner().outcome, expected, "{question:?}");
+            assert_eq!(response.unwrap().into_inner().outcome, expected, "{question:?}");
         } else {
-            assert_refused(answer, Code::InvalidArgument, reason::INVALID_REQUEST);
+            assert_rejected(response, Code::InvalidArgument, reason::INVALID_REQUEST);
         }
     }
 }

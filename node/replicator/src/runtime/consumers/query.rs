@@ -1,4 +1,4 @@
-//! The questions that consumers ask of a log, and the form in which they travel to other members.
+//! The log queries of consumers, and their encoding for other members.
 
 use std::sync::Arc;
 
@@ -8,87 +8,87 @@ use raftlog_proto::v1::{self, LoggedOperation, history_question};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-/// An answer for another member ends with the operation that reaches this size.
+/// A response for another member ends with the operation that reaches this size.
 const SENT_BYTES_MAX: u32 = 1 << 20;
 
-/// A question about the committed operations from `from` to `to`.
+/// A query about the committed operations from `from` to `to`.
 #[derive(Debug, Clone)]
-pub(super) struct Question {
+pub(super) struct ConsumerLogQuery {
     pub(super) selection: Selection,
     pub(super) from: OperationIndex,
     pub(super) to: OperationIndex,
-    pub(super) wanted: Wanted,
+    pub(super) kind: LogQueryKind,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Wanted {
+pub(super) enum LogQueryKind {
     /// The selected operations, until they have this weight.
     Operations(usize),
     /// The number of the selected operations.
     Count,
-    /// The last operation before this time. The answer is in [`Part::through`].
+    /// The last operation before this time. The response is in [`LogQueryResponse::through`].
     Since(UnixMicros),
 }
 
-/// The answer to a question, for the range from its first index up to `through`. That may be less than the whole range.
+/// The response to a query, for the range from its first index up to `through`. That may be less than the whole range.
 #[derive(Debug, Default)]
-pub(super) struct Part {
+pub(super) struct LogQueryResponse {
     pub(super) through: OperationIndex,
-    /// The answer to [`Wanted::Operations`].
+    /// The response to [`LogQueryKind::Operations`].
     pub(super) operations: Vec<LoggedOperation>,
-    /// The answer to [`Wanted::Count`].
+    /// The response to [`LogQueryKind::Count`].
     pub(super) count: u64,
 }
 
-impl Question {
+impl ConsumerLogQuery {
     pub(super) fn encode(&self) -> v1::HistoryQuestion {
         let selection = match &self.selection {
             Selection::Filter(filter) => history_question::Selection::Filter((**filter).clone()),
             Selection::Subject(subject) => history_question::Selection::Subject(subject.to_string()),
         };
-        let wanted = match self.wanted {
-            Wanted::Operations(bytes) => {
+        let kind = match self.kind {
+            LogQueryKind::Operations(bytes) => {
                 history_question::Wanted::OperationsBytes(bytes.try_into().unwrap_or(u32::MAX))
             }
-            Wanted::Count => history_question::Wanted::Count(true),
-            Wanted::Since(time) => history_question::Wanted::SinceMicros(time.0),
+            LogQueryKind::Count => history_question::Wanted::Count(true),
+            LogQueryKind::Since(time) => history_question::Wanted::SinceMicros(time.0),
         };
         v1::HistoryQuestion {
             from_index: self.from.0,
             to_index: self.to.0,
             selection: Some(selection),
-            wanted: Some(wanted),
+            wanted: Some(kind),
         }
     }
 
-    /// Returns `None` if the question is invalid.
-    pub(super) fn decode(question: v1::HistoryQuestion) -> Option<Self> {
-        let selection = match question.selection? {
+    /// Returns `None` if the query is invalid.
+    pub(super) fn decode(request: v1::HistoryQuestion) -> Option<Self> {
+        let selection = match request.selection? {
             history_question::Selection::Filter(filter) => Selection::Filter(Arc::new(filter)),
             history_question::Selection::Subject(subject) => Selection::Subject(subject.into()),
         };
-        let wanted = match question.wanted? {
+        let kind = match request.wanted? {
             history_question::Wanted::OperationsBytes(bytes) => {
-                Wanted::Operations(bytes.clamp(1, SENT_BYTES_MAX) as usize)
+                LogQueryKind::Operations(bytes.clamp(1, SENT_BYTES_MAX) as usize)
             }
-            history_question::Wanted::Count(_) => Wanted::Count,
+            history_question::Wanted::Count(_) => LogQueryKind::Count,
             history_question::Wanted::Copy(_)
             | history_question::Wanted::ErasureRange(_)
             | history_question::Wanted::Erasure(_) => return None,
-            history_question::Wanted::SinceMicros(time) => Wanted::Since(UnixMicros(time)),
+            history_question::Wanted::SinceMicros(time) => LogQueryKind::Since(UnixMicros(time)),
         };
-        (1..=question.to_index)
-            .contains(&question.from_index)
+        (1..=request.to_index)
+            .contains(&request.from_index)
             .then_some(Self {
                 selection,
-                from: OperationIndex(question.from_index),
-                to: OperationIndex(question.to_index),
-                wanted,
+                from: OperationIndex(request.from_index),
+                to: OperationIndex(request.to_index),
+                kind,
             })
     }
 }
 
-impl Part {
+impl LogQueryResponse {
     pub(super) fn encode(self) -> v1::HistoryPart {
         let operations = self.operations.iter();
         v1::HistoryPart {
@@ -101,12 +101,12 @@ impl Part {
         }
     }
 
-    /// Returns `None` unless the part is a possible answer to the question. The core asserts that, so it must not get any other.
-    pub(super) fn decode(part: &v1::HistoryPart, question: &Question) -> Option<Self> {
-        let mut last = question.from - 1;
+    /// Returns `None` unless the part is a possible response to the query. The core asserts that, so it must not get any other.
+    pub(super) fn decode(part: &v1::HistoryPart, request: &ConsumerLogQuery) -> Option<Self> {
+        let mut last = request.from - 1;
         let through = OperationIndex(part.through_index);
-        let covers = through > last || matches!(question.wanted, Wanted::Since(_));
-        if !covers || through > question.to || part.count > through.since(last) {
+        let covers = through > last || matches!(request.kind, LogQueryKind::Since(_));
+        if !covers || through > request.to || part.count > through.since(last) {
             return None;
         }
         let mut operations = Vec::new();
@@ -114,7 +114,7 @@ impl Part {
             // Decoding from a slice copies the data, so the operation does not keep the whole message in memory.
             let operation = LoggedOperation::decode(&encoded[..]).ok()?;
             let index = OperationIndex(operation.index);
-            if index <= last || index > through || !question.selection.matches(&operation.subject) {
+            if index <= last || index > through || !request.selection.matches(&operation.subject) {
                 return None;
             }
             last = index;
