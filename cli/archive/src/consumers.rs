@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Changes, GROUPS_MAX, Table};
-use raftlog_consumers::stored::{self, Stored};
+use raftlog_consumers::stored::{self, StoredConsumer};
 
 use crate::{
     contents::ArchiveContents,
@@ -27,7 +27,7 @@ const TIME_RECORD_TEXT: &str = "The name of this object says when the cluster go
 const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
 
 /// Consumers by name.
-pub type StoredConsumers = BTreeMap<Arc<str>, Stored>;
+pub type StoredConsumers = BTreeMap<Arc<str>, StoredConsumer>;
 
 /// The table of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +82,10 @@ pub(crate) async fn write(
     sighting: TableTimeRecord,
 ) -> Result<u64, ArchiveError> {
     clear_errors(&mut table.consumers);
-    table.consumers.values_mut().for_each(Stored::forget_workers);
+    table
+        .consumers
+        .values_mut()
+        .for_each(StoredConsumer::forget_workers);
     let mut encoded = vec![VERSION];
     for changes in changes(&table.consumers) {
         changes.encode(&mut encoded);

@@ -12,7 +12,8 @@ use prost::Message as _;
 use raftlog_application::attributes::check_subject;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::{
-    Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Request, Response, stored,
+    ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
+    ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
@@ -44,7 +45,7 @@ pub mod kind {
 /// The consumer of [`kind::VALUE`].
 pub const NAME: &str = "c";
 /// Small enough for short inputs to reach them.
-const LIMITS: Limits = Limits {
+const LIMITS: ConsumerLimits = ConsumerLimits {
     queues_max: 4,
     cache_bytes: 16 << 10,
 };
@@ -58,11 +59,11 @@ struct Rig {
     loaded: Table,
     /// The table of this epoch, with its checkpoints.
     table: Table,
-    reads: Vec<Read>,
-    unanswered: BTreeSet<CallId>,
-    last_call: CallId,
+    reads: Vec<ConsumerReadRequest>,
+    unanswered: BTreeSet<ConsumerCallId>,
+    last_call: ConsumerCallId,
     /// These calls need no answer.
-    cancelled: BTreeSet<CallId>,
+    cancelled: BTreeSet<ConsumerCallId>,
     tokens: Vec<String>,
 }
 
@@ -82,7 +83,7 @@ pub(crate) fn run(data: &[u8]) -> Table {
         table: Table::default(),
         reads: Vec::new(),
         unanswered: BTreeSet::new(),
-        last_call: CallId(0),
+        last_call: ConsumerCallId(0),
         cancelled: BTreeSet::new(),
         tokens: Vec::new(),
     };
@@ -167,7 +168,9 @@ impl Rig {
                 // A recovery does this.
                 let changes = rewritten.changes_to_forget_workers();
                 rewritten.apply(&changes.unwrap_or_default());
-                consumers.values_mut().for_each(stored::Stored::forget_workers);
+                consumers
+                    .values_mut()
+                    .for_each(stored::StoredConsumer::forget_workers);
                 assert_eq!(stored::decode(&rewritten), Ok(consumers));
             }
             _ => {}
@@ -187,7 +190,7 @@ impl Rig {
         }
         self.last_call.0 += 1;
         self.unanswered.insert(self.last_call);
-        let call = Call {
+        let call = ConsumerApiCall {
             caller: call.caller.unwrap_or_default(),
             request,
             commit: self.commit().max(OperationIndex(call.commit_index)),
@@ -201,21 +204,25 @@ impl Rig {
     fn poll(&mut self) {
         for effect in self.core.poll(self.now, self.commit()) {
             match effect {
-                Effect::Answer(id, answer) => {
+                ConsumerEffect::Respond(id, answer) => {
                     assert!(self.unanswered.remove(&id), "a call has one answer");
                     if let Ok(Response::Pull(pulled)) = answer {
                         self.tokens
                             .extend(pulled.leases.into_iter().map(|lease| lease.token));
                     }
                 }
-                Effect::Read(read) => {
-                    let is_scan = |it: &Read| it.generation == read.generation && it.purpose == Purpose::Scan;
+                ConsumerEffect::Read(read) => {
+                    let is_scan = |it: &ConsumerReadRequest| {
+                        it.generation == read.generation && it.purpose == ConsumerReadPurpose::Scan
+                    };
                     self.reads.retain(|earlier| !(is_scan(earlier) && is_scan(&read)));
                     self.reads.push(read);
                 }
-                Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
-                Effect::Narrowed { .. } => {}
-                Effect::Checkpoint(checkpoint) => {
+                ConsumerEffect::CancelReads(generation) => {
+                    self.reads.retain(|read| read.generation != generation)
+                }
+                ConsumerEffect::FilterNarrowed { .. } => {}
+                ConsumerEffect::Checkpoint(checkpoint) => {
                     let is_empty_last = checkpoint.is_last && checkpoint.changes.0.is_empty();
                     assert!(is_empty_last || self.table.accepts(&checkpoint.changes));
                     self.table.apply(&checkpoint.changes);
@@ -232,31 +239,34 @@ impl Rig {
             return false;
         };
         let read = self.reads.remove(at);
-        self.core
-            .found(self.now, &read, if fails { Found::Failed } else { found });
+        self.core.read_completed(
+            self.now,
+            &read,
+            if fails { ConsumerReadResult::Failed } else { found },
+        );
         true
     }
 
     /// `None` while the read has to wait.
-    fn find(&self, read: &Read) -> Option<Found> {
+    fn find(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
         let through = Some(read.to.unwrap_or(self.commit())).filter(|to| *to <= self.commit())?;
         let mut selected = self.log.iter().filter(|operation| {
             (read.from.0..=through.0).contains(&operation.index) && read.selection.matches(&operation.subject)
         });
         if read.from < self.first {
-            Some(Found::Gone { first: self.first })
-        } else if matches!(read.purpose, Purpose::Count(_)) {
-            Some(Found::Count(selected.count() as u64))
-        } else if let Purpose::CountDue(_, time) = read.purpose {
+            Some(ConsumerReadResult::Gone { first: self.first })
+        } else if matches!(read.purpose, ConsumerReadPurpose::Count(_)) {
+            Some(ConsumerReadResult::Count(selected.count() as u64))
+        } else if let ConsumerReadPurpose::CountDue(_, time) = read.purpose {
             let due: Vec<_> = selected.take_while(|it| it.time_micros <= time.0).collect();
-            Some(Found::Due {
+            Some(ConsumerReadResult::Due {
                 count: due.len() as u64,
                 through: due.last().map_or(read.from - 1, |it| OperationIndex(it.index)),
             })
         } else {
             // A result may end early, and one with a single operation never exceeds its size.
             let next = selected.next();
-            (next.is_some() || read.to.is_some()).then(|| Found::Operations {
+            (next.is_some() || read.to.is_some()).then(|| ConsumerReadResult::Operations {
                 operations: next.into_iter().cloned().collect(),
                 through: next.map_or(through, |next| OperationIndex(next.index)),
             })

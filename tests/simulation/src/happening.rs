@@ -5,7 +5,7 @@ use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
 use raftlog_application::consensus::{Body, Message};
-use raftlog_consumers::Read;
+use raftlog_consumers::ConsumerReadRequest;
 use raftlog_core::{
     Committed, Condition, CopyRequest, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
     PeerReport, Refusal, RequestId, SnapshotPart,
@@ -107,7 +107,7 @@ pub(crate) enum Happening {
     /// The workers and the owner of a consumer act.
     ConsumersTurn,
     /// The core of consumers gets the result of a read.
-    ConsumersFound(Box<(Read, raftlog_consumers::Found)>),
+    ConsumersFound(Box<(ConsumerReadRequest, raftlog_consumers::ConsumerReadResult)>),
     /// The stream between a node and its replicator breaks.
     BreakStream(NodeNumber),
     /// A client receives a response.

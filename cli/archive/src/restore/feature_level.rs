@@ -33,7 +33,7 @@ pub(super) fn at(
 pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
     consumers
         .values()
-        .any(|consumer| consumer.settings.feature_of_level_5().is_some())
+        .any(|consumer| consumer.settings.gated_feature().is_some())
         .then_some(CONSUMER_FEATURES)
 }
 

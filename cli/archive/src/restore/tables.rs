@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::table::GROUPS_MAX;
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_raft::ids::OperationIndex;
 
@@ -251,7 +251,7 @@ impl RestoredConsumers {
 }
 
 /// Whether the later state of a consumer has another start, or needs an operation that the earlier state had done.
-fn was_reset(earlier: &Stored, later: &Stored) -> bool {
+fn was_reset(earlier: &StoredConsumer, later: &StoredConsumer) -> bool {
     let next_of = |queue| {
         earlier
             .rows

@@ -9,7 +9,9 @@ use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::WorkerName;
-use raftlog_consumers::stored::{self, Lease, Row, Stored, Update, Wait};
+use raftlog_consumers::stored::{
+    self, PendingFilterUpdate, StoredConsumer, StoredLease, StoredQueueRow, StoredRetryWait,
+};
 use raftlog_proto::v1::{ConsumerFilter, ConsumerSettings, ConsumerStart, consumer_start::At};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
@@ -29,11 +31,11 @@ const NEW: At = At::New(true);
 /// Name, position, and the next index of a parked queue.
 type ExpectedConsumer<'a> = (&'a str, u64, Option<u64>);
 
-fn consumer(position: u64, parked: Option<u64>) -> Stored {
+fn consumer(position: u64, parked: Option<u64>) -> StoredConsumer {
     started(FIRST, position, parked)
 }
 
-fn started(at: At, position: u64, parked: Option<u64>) -> Stored {
+fn started(at: At, position: u64, parked: Option<u64>) -> StoredConsumer {
     let settings = ConsumerSettings {
         start: Some(ConsumerStart { at: Some(at) }),
         ..Default::default()
@@ -41,7 +43,7 @@ fn started(at: At, position: u64, parked: Option<u64>) -> Stored {
     with_settings(&settings, position, parked)
 }
 
-fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>) -> Stored {
+fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>) -> StoredConsumer {
     let values = [
         ("s", settings.encode_to_vec()),
         ("p", position.to_le_bytes().to_vec()),
@@ -52,7 +54,7 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
         clears: true,
         values: values.map(|(key, value)| (key.into(), Some(value.into()))).into(),
     }]));
-    let row = |next| Row {
+    let row = |next| StoredQueueRow {
         next: OperationIndex(next),
         time: UnixMicros(1),
         is_parked: true,
@@ -60,14 +62,14 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
         wait: None,
         error: "password=secret".into(),
     };
-    Stored {
+    StoredConsumer {
         rows: BTreeMap::from_iter(parked.map(|next| ("a".into(), row(next)))),
         ..stored::decode(&table).unwrap().remove("c").unwrap()
     }
 }
 
 fn summarize(consumers: &StoredConsumers) -> Vec<ExpectedConsumer<'_>> {
-    let parked = |consumer: &Stored| consumer.rows.values().next().map(|row| row.next.0);
+    let parked = |consumer: &StoredConsumer| consumer.rows.values().next().map(|row| row.next.0);
     consumers
         .iter()
         .map(|(name, it)| (&**name, it.position.0, parked(it)))
@@ -140,18 +142,18 @@ fn with_workers() -> StoredConsumers {
         ..Default::default()
     };
     let mut consumer = with_settings(&settings, 12, Some(3));
-    let wait = Wait {
+    let wait = StoredRetryWait {
         until: UnixMicros(9),
         blamed: 1,
         expiries: 2,
     };
-    let waiting = Row {
+    let waiting = StoredQueueRow {
         is_parked: false,
         wait: Some(wait),
         ..consumer.rows["a"].clone()
     };
     let worker = WorkerName::parse("worker").unwrap();
-    let lease = Lease {
+    let lease = StoredLease {
         token: "token".into(),
         worker: worker.clone(),
         pull: 1,
@@ -162,11 +164,11 @@ fn with_workers() -> StoredConsumers {
     };
     consumer.rows.insert("b".into(), waiting);
     consumer.leases.insert("b".into(), lease);
-    consumer.shortening = Some(stored::Shortening {
+    consumer.delay_reduction = Some(stored::PendingDelayReduction {
         worker: worker.clone(),
         delay: Duration::ZERO,
     });
-    consumer.update = Some(Update {
+    consumer.update = Some(PendingFilterUpdate {
         worker,
         filter: Arc::default(),
     });
@@ -175,7 +177,7 @@ fn with_workers() -> StoredConsumers {
 
 fn without_workers() -> StoredConsumers {
     let mut all = with_workers();
-    all.values_mut().for_each(Stored::forget_workers);
+    all.values_mut().for_each(StoredConsumer::forget_workers);
     all
 }
 

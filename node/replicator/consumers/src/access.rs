@@ -2,23 +2,23 @@
 
 use raftlog_proto::v1::{ConsumerCaller, ConsumerFilter, ConsumerSettings};
 
-use crate::api::Refusal;
+use crate::api::ConsumerRejection;
 use crate::owner;
-use crate::settings::Settings;
+use crate::settings::ValidatedConsumerSettings;
 
-/// A refusal names at most this many subjects and prefixes, because it is sent in the headers of a response.
-const OUTSIDE_MAX: usize = 8;
+/// A rejection names at most this many subjects and prefixes, because it is sent in the headers of a response.
+const OUTSIDE_ENTRIES_MAX: usize = 8;
 
-fn forbid_unless(is_allowed: bool, message: &'static str) -> Result<(), Refusal> {
+fn forbid_unless(is_allowed: bool, message: &'static str) -> Result<(), ConsumerRejection> {
     if is_allowed {
         Ok(())
     } else {
-        Err(Refusal::Forbidden(message))
+        Err(ConsumerRejection::Forbidden(message))
     }
 }
 
 /// Checks that the caller may use any consumer at all.
-pub(crate) fn may_consume(caller: &ConsumerCaller) -> Result<(), Refusal> {
+pub(crate) fn may_consume(caller: &ConsumerCaller) -> Result<(), ConsumerRejection> {
     forbid_unless(
         caller.admin || caller.consumes_all || !caller.prefixes.is_empty(),
         "using a consumer needs the permissions consume and read: add both to the client's access rule",
@@ -26,7 +26,10 @@ pub(crate) fn may_consume(caller: &ConsumerCaller) -> Result<(), Refusal> {
 }
 
 /// Checks that the caller may pull from a consumer with these settings, and manage it.
-pub(crate) fn may_use(caller: &ConsumerCaller, settings: &Settings) -> Result<(), Refusal> {
+pub(crate) fn may_use(
+    caller: &ConsumerCaller,
+    settings: &ValidatedConsumerSettings,
+) -> Result<(), ConsumerRejection> {
     may_consume(caller)?;
     forbid_unless(
         caller.admin || owner::is(caller, &settings.owner),
@@ -40,11 +43,11 @@ pub(crate) fn may_use(caller: &ConsumerCaller, settings: &Settings) -> Result<()
 
 /// Returns the settings that result from a declaration, if the caller may make it. Only a caller with `admin` can change the owner. Any
 /// other caller may give its own name as the owner, which changes nothing.
-pub(crate) fn declared(
+pub(crate) fn authorize_declaration(
     caller: &ConsumerCaller,
-    before: &Settings,
+    before: &ValidatedConsumerSettings,
     given: &ConsumerSettings,
-) -> Result<Settings, Refusal> {
+) -> Result<ValidatedConsumerSettings, ConsumerRejection> {
     let mut given = given.clone();
     if let Some(named) = given.owner.take_if(|_| !caller.admin) {
         forbid_unless(
@@ -58,7 +61,10 @@ pub(crate) fn declared(
 }
 
 /// Checks that the caller may see the settings, the status and the queues.
-pub(crate) fn may_view(caller: &ConsumerCaller, settings: &Settings) -> Result<(), Refusal> {
+pub(crate) fn may_view(
+    caller: &ConsumerCaller,
+    settings: &ValidatedConsumerSettings,
+) -> Result<(), ConsumerRejection> {
     if caller.views_all {
         Ok(())
     } else {
@@ -67,7 +73,7 @@ pub(crate) fn may_view(caller: &ConsumerCaller, settings: &Settings) -> Result<(
 }
 
 /// Checks that the caller may create a consumer with this name.
-pub(crate) fn may_name(caller: &ConsumerCaller, name: &str) -> Result<(), Refusal> {
+pub(crate) fn may_name(caller: &ConsumerCaller, name: &str) -> Result<(), ConsumerRejection> {
     forbid_unless(
         caller.admin
             || name
@@ -79,14 +85,14 @@ pub(crate) fn may_name(caller: &ConsumerCaller, name: &str) -> Result<(), Refusa
 
 /// Checks that each subject and prefix of the filter begins with one of the caller's `prefixes`. An empty filter selects all subjects, so
 /// it fails.
-fn check_within(filter: &ConsumerFilter, prefixes: &[String]) -> Result<(), Refusal> {
+fn check_within(filter: &ConsumerFilter, prefixes: &[String]) -> Result<(), ConsumerRejection> {
     let mut texts = filter.subjects.iter().chain(&filter.prefixes).peekable();
     let has_filter = texts.peek().is_some();
     let outside = texts.filter(|text| !prefixes.iter().any(|prefix| text.starts_with(prefix)));
-    let outside: Vec<String> = outside.take(OUTSIDE_MAX).cloned().collect();
+    let outside: Vec<String> = outside.take(OUTSIDE_ENTRIES_MAX).cloned().collect();
     if has_filter && outside.is_empty() {
         Ok(())
     } else {
-        Err(Refusal::OutsidePrefixes(outside))
+        Err(ConsumerRejection::OutsidePrefixes(outside))
     }
 }

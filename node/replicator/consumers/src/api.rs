@@ -1,4 +1,4 @@
-//! The interface of the core: the calls of clients, and the reasons to refuse a call.
+//! The interface of the core: the calls of clients, and the reasons to reject a call.
 
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
@@ -9,11 +9,11 @@ pub use v1::consumer_call::Request;
 
 /// Identifies a call. The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CallId(pub u64);
+pub struct ConsumerCallId(pub u64);
 
 /// A call of a client. The core checks the request.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct ConsumerApiCall {
     /// The client's permissions.
     pub caller: v1::ConsumerCaller,
     /// The client's request.
@@ -23,19 +23,19 @@ pub struct Call {
     /// The wall clock.
     pub time: UnixMicros,
     /// If the start of the request is "first" or a time: the result of the driver's search for that index in the log. The driver may leave
-    /// it `None` until the core asks for it with [`Intake::StartNeeded`]. A failed search matters only if the core uses the start.
+    /// it `None` until the core asks for it with [`CallAdmission::StartNeeded`]. A failed search matters only if the core uses the start.
     ///
-    /// For a redelivery, it is the first index, or a refusal if no member keeps that operation.
-    pub start: Option<Result<OperationIndex, Refusal>>,
+    /// For a redelivery, it is the first index, or a rejection if no member keeps that operation.
+    pub start: Option<Result<OperationIndex, ConsumerRejection>>,
 }
 
-/// Whether the core has taken a call.
+/// Whether the core has accepted a call.
 #[derive(Debug)]
-pub enum Intake {
-    /// The call gets exactly one [`Effect::Answer`](crate::Effect::Answer), unless it is cancelled.
-    Taken,
-    /// The core returns the call, and has changed nothing. The driver has to fill in [`Call::start`], and make the call again.
-    StartNeeded(Box<Call>),
+pub enum CallAdmission {
+    /// The call gets exactly one [`ConsumerEffect::Respond`](crate::ConsumerEffect::Respond), unless it is cancelled.
+    Accepted,
+    /// The core returns the call, and has changed nothing. The driver has to fill in [`ConsumerApiCall::start`], and make the call again.
+    StartNeeded(Box<ConsumerApiCall>),
 }
 
 /// The start that a declaration or a reset asks for, if any.
@@ -68,7 +68,7 @@ pub fn changed_consumer(request: &Request) -> Option<&String> {
 
 /// Why a call fails. A message contains the name of a consumer only if that has passed [`check_name`](crate::check_name).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum ConsumerRejection {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -84,17 +84,17 @@ pub enum Refusal {
         "there is no consumer {0}: create it with 'raftctl consumer add {0} --start first', or see 'raftctl consumer list'"
     )]
     NoSuchConsumer(String),
-    /// The declaration has another order.
+    /// The declared order differs from the consumer's.
     #[error(
         "consumer {0} has another order, which cannot be changed: use another name, or, if you can lose its position and pending work, \
          delete the consumer first"
     )]
-    OtherOrder(String),
-    /// The declaration has another filter.
+    OrderMismatch(String),
+    /// The declared filter differs from the consumer's.
     #[error(
         "consumer {0} has other subjects or prefixes: declare it with update=true to change them, or use another name"
     )]
-    OtherFilter(String),
+    FilterMismatch(String),
     /// The declaration has a shorter delay.
     #[error(
         "consumer {0} has a longer delay: declare it with update=true to shorten that, or use another name"
@@ -130,11 +130,11 @@ pub enum Refusal {
         /// The first later operation that is kept. A member that lags may keep earlier ones, so the start `first` can lead back to the gap.
         first: OperationIndex,
     },
-    /// A redelivery begins before this operation, which is the first that a member keeps. Its queue would stall.
+    /// A redelivery begins before this operation, which is the first that any member retains. Its queue would stall.
     #[error(
         "the members keep only the operations from {0} on: redeliver from that index, or from a later one"
     )]
-    NotKept(OperationIndex),
+    NotRetained(OperationIndex),
     /// This replicator does not serve consumers now.
     #[error("the leader is changing, or its replicator does not serve consumers yet: try again")]
     NotLeading,
@@ -143,30 +143,32 @@ pub enum Refusal {
     LeadershipLost,
 }
 
-impl Refusal {
+impl ConsumerRejection {
     /// The reason for clients.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Invalid(_) => reason::INVALID_REQUEST,
             Self::Forbidden(_) | Self::OutsidePrefixes(_) => reason::FORBIDDEN,
             Self::NoSuchConsumer(_) => reason::NO_SUCH_CONSUMER,
-            Self::OtherOrder(_) | Self::OtherFilter(_) | Self::LongerDelay(_) => reason::CONSUMER_DIFFERS,
+            Self::OrderMismatch(_) | Self::FilterMismatch(_) | Self::LongerDelay(_) => {
+                reason::CONSUMER_DIFFERS
+            }
             Self::TooManyQueues(_) => reason::NOT_APPLICABLE,
             Self::FeatureUnavailable(_) => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
-            Self::OutOfRange { .. } | Self::NotKept(_) => reason::OUT_OF_RANGE,
+            Self::OutOfRange { .. } | Self::NotRetained(_) => reason::OUT_OF_RANGE,
             Self::NotLeading => reason::NO_LEADER,
             Self::LeadershipLost => reason::LEADERSHIP_LOST,
         }
     }
 }
 
-/// Refuses a request as invalid, with this message, unless `is_valid` holds.
-pub(crate) fn require(is_valid: bool, message: &str) -> Result<(), Refusal> {
+/// Rejects a request as invalid, with this message, unless `is_valid` holds.
+pub(crate) fn require(is_valid: bool, message: &str) -> Result<(), ConsumerRejection> {
     if is_valid {
         Ok(())
     } else {
-        Err(Refusal::Invalid(message.to_owned()))
+        Err(ConsumerRejection::Invalid(message.to_owned()))
     }
 }

@@ -7,10 +7,10 @@ use raftlog_application::attributes::check_subject;
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::ConsumerFilter;
 
-use crate::api::{Refusal, require};
+use crate::api::{ConsumerRejection, require};
 
 /// Checks a filter, and returns it sorted and without duplicates, so that equal filters are equal values.
-pub(crate) fn checked(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, Refusal> {
+pub(crate) fn normalized(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, ConsumerRejection> {
     require(
         entry_count(filter) <= FILTERS_MAX,
         "a consumer has at most 64 subjects and prefixes in all: give a common prefix",
@@ -21,7 +21,7 @@ pub(crate) fn checked(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, Re
             "a subject or prefix is empty: to get all operations, give neither subjects nor prefixes",
         )?;
         check_subject(text)
-            .map_err(|why| Refusal::Invalid(format!("a subject or prefix is invalid: {why}")))?;
+            .map_err(|why| ConsumerRejection::Invalid(format!("a subject or prefix is invalid: {why}")))?;
     }
     Ok(Arc::new(merged(filter, &ConsumerFilter::default())))
 }
@@ -128,7 +128,7 @@ fn merged(first: &ConsumerFilter, second: &ConsumerFilter) -> ConsumerFilter {
 }
 
 /// Checks a subject that names a queue. The empty one stands for the operations without a subject.
-pub(crate) fn check_queue_name(subject: &str) -> Result<(), Refusal> {
+pub(crate) fn check_queue_name(subject: &str) -> Result<(), ConsumerRejection> {
     require(
         check_subject(subject).is_ok(),
         "a subject has at most 256 bytes, and no control characters",

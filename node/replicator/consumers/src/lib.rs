@@ -8,8 +8,8 @@
 //! It holds in memory after every event. A checkpoint copies position and queues together, so it holds in the [stored] table too, which
 //! only lacks the latest acknowledgements.
 //!
-//! A driver passes the node's messages, the [`Call`]s of clients and the results of [`Read`]s to [`ConsumerCore`]. After each, and at the
-//! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`Effect`]s.
+//! A driver passes the node's messages, the [`ConsumerApiCall`]s of clients and the results of [`ConsumerReadRequest`]s to [`ConsumerCore`]. After each, and at the
+//! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`ConsumerEffect`]s.
 //!
 //! | term | meaning |
 //! | --- | --- |
@@ -48,13 +48,19 @@ use raftlog_time::MonotonicTime;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-pub use api::{Call, CallId, Intake, Refusal, Request, Response, changed_consumer, start_of};
-pub use effect::Effect;
-use epoch::Epoch;
+pub use api::{
+    CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
+    start_of,
+};
+pub use effect::ConsumerEffect;
+use epoch::ConsumerEpoch;
 pub use filter::matches;
 use log_clock::LogClock;
-pub use read::{Found, Generation, Purpose, Read, Selection, weight};
-pub use settings::{Order, Settings, check_name};
+pub use read::{
+    ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection,
+    weight,
+};
+pub use settings::{DeliveryOrder, ValidatedConsumerSettings, check_name};
 pub use worker_name::WorkerName;
 
 /// The minimum time between two checkpoints.
@@ -69,7 +75,7 @@ const AT_ONCE: MonotonicTime = MonotonicTime(0);
 
 /// Bounds that only tests change, to reach them with little data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConsumerLimits {
     /// Maximum number of open queues of a consumer.
     pub queues_max: usize,
     /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
@@ -78,7 +84,7 @@ pub struct Limits {
     pub cache_bytes: usize,
 }
 
-impl Default for Limits {
+impl Default for ConsumerLimits {
     fn default() -> Self {
         Self {
             queues_max: 10_000,
@@ -89,28 +95,29 @@ impl Default for Limits {
 
 /// The state that all consumers of a replicator share.
 #[derive(Debug)]
-struct Context {
-    limits: Limits,
+struct ConsumerContext {
+    limits: ConsumerLimits,
     planted: Planted,
     random: ChaCha8Rng,
     last_generation: u64,
     /// The last committed `$erase` operation, or 0.
     last_erasure: OperationIndex,
-    /// `None` below feature level 5, where the node does not report the time of the log.
+    /// `None` below feature level 5, where the node does not report the log time.
     log_clock: Option<LogClock>,
     /// The effects that the next poll returns.
-    effects: Vec<Effect>,
+    effects: Vec<ConsumerEffect>,
 }
 
-impl Context {
-    /// Whether the formats and settings of feature level 5 may be stored.
-    fn has_level_5(&self) -> bool {
+impl ConsumerContext {
+    /// Whether the node reports the log time. It does so from feature level 5 on, so the formats and settings of that level may then be
+    /// stored.
+    fn has_log_clock(&self) -> bool {
         self.log_clock.is_some()
     }
 
-    fn next_generation(&mut self) -> Generation {
+    fn next_generation(&mut self) -> ConsumerGeneration {
         self.last_generation += 1;
-        Generation(self.last_generation)
+        ConsumerGeneration(self.last_generation)
     }
 
     fn token_prefix(&mut self) -> u64 {
@@ -119,26 +126,26 @@ impl Context {
         prefix
     }
 
-    fn answer(&mut self, id: CallId, answer: Result<Response, Refusal>) {
-        self.effects.push(Effect::Answer(id, answer));
+    fn respond(&mut self, id: ConsumerCallId, response: Result<Response, ConsumerRejection>) {
+        self.effects.push(ConsumerEffect::Respond(id, response));
     }
 }
 
 /// All consumers of a replicator. It serves them only during an epoch, which its node begins when it leads.
 #[derive(Debug)]
 pub struct ConsumerCore {
-    context: Context,
+    context: ConsumerContext,
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
     loaded: Table,
-    epoch: Option<Epoch>,
+    epoch: Option<ConsumerEpoch>,
     /// The process is about to end, so no further epoch begins.
     is_stopping: bool,
 }
 
 impl ConsumerCore {
     /// `seed` has to differ between processes, because tokens derive from it.
-    pub fn new(limits: Limits, planted: Planted, seed: u64) -> Self {
-        let context = Context {
+    pub fn new(limits: ConsumerLimits, planted: Planted, seed: u64) -> Self {
+        let context = ConsumerContext {
             limits,
             planted,
             random: ChaCha8Rng::seed_from_u64(seed),
@@ -165,7 +172,7 @@ impl ConsumerCore {
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
                 if !self.is_stopping {
-                    self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
+                    self.epoch = Some(ConsumerEpoch::begin(now, number, &table, &mut self.context)?);
                 }
             }
             (ConsumersControl::LogTime(reported), epoch) => {
@@ -174,7 +181,7 @@ impl ConsumerCore {
                     reported_at: now,
                 });
                 if let Some(epoch) = epoch {
-                    epoch.time_reported(&self.context);
+                    epoch.log_time_reported(&self.context);
                 }
             }
             (ConsumersControl::End, _) => {
@@ -201,56 +208,67 @@ impl ConsumerCore {
     /// node has not asked for that. The driver goes on until [`Self::has_stopped`].
     pub fn stop(&mut self) {
         self.is_stopping = true;
-        if let Some(epoch) = self.epoch.as_mut().filter(|_| self.context.has_level_5()) {
+        if let Some(epoch) = self.epoch.as_mut().filter(|_| self.context.has_log_clock()) {
             epoch.stop(&self.context);
         }
     }
 
     /// Whether [`Self::stop`] was called, and waiting would store nothing more.
     pub fn has_stopped(&self) -> bool {
-        self.is_stopping && !self.epoch.as_ref().is_some_and(Epoch::is_storing_last_state)
+        self.is_stopping
+            && !self
+                .epoch
+                .as_ref()
+                .is_some_and(ConsumerEpoch::is_storing_last_state)
     }
 
     /// Whether calls are served now.
     pub fn is_serving(&self) -> bool {
-        self.epoch.as_ref().is_some_and(Epoch::is_serving)
+        self.epoch.as_ref().is_some_and(ConsumerEpoch::is_serving)
     }
 
     /// Whether workers or clients wait for new operations, so that the node should report commits without delay.
-    pub fn is_awaited(&self) -> bool {
-        self.epoch.as_ref().is_some_and(Epoch::is_awaited)
+    pub fn has_waiting_clients(&self) -> bool {
+        self.epoch
+            .as_ref()
+            .is_some_and(ConsumerEpoch::has_waiting_clients)
     }
 
     /// The weight of all operations in memory.
     pub fn cached_bytes(&self) -> usize {
-        self.epoch.as_ref().map_or(0, Epoch::cached_bytes)
+        self.epoch.as_ref().map_or(0, ConsumerEpoch::cached_bytes)
     }
 
     /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
-    pub fn uncommitted(&self, name: &str) -> Option<stored::Stored> {
+    pub fn uncommitted(&self, name: &str) -> Option<stored::StoredConsumer> {
         Some(self.epoch.as_ref()?.consumer(name)?.to_stored(&self.context))
     }
 
     /// Takes the call of a client.
-    pub fn call(&mut self, now: MonotonicTime, id: CallId, call: Call) -> Intake {
+    pub fn call(&mut self, now: MonotonicTime, id: ConsumerCallId, call: ConsumerApiCall) -> CallAdmission {
         let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
-            self.context.answer(id, Err(Refusal::NotLeading));
-            return Intake::Taken;
+            self.context.respond(id, Err(ConsumerRejection::NotLeading));
+            return CallAdmission::Accepted;
         };
         epoch.call(now, id, call, &mut self.context)
     }
 
     /// Forgets a waiting pull whose client has gone, so that it gets no lease.
-    pub fn cancel(&mut self, id: CallId) {
+    pub fn cancel(&mut self, id: ConsumerCallId) {
         if let Some(epoch) = &mut self.epoch {
             epoch.cancel(id);
         }
     }
 
     /// Takes the result of a read.
-    pub fn found(&mut self, now: MonotonicTime, read: &Read, found: Found) {
+    pub fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+    ) {
         if let Some(epoch) = &mut self.epoch {
-            epoch.found(now, read, found, &self.context);
+            epoch.read_completed(now, read, found, &self.context);
         }
     }
 
@@ -273,15 +291,17 @@ impl ConsumerCore {
     }
 
     /// Does everything that is due. `commit` is the replicator's commit index.
-    pub fn poll(&mut self, now: MonotonicTime, commit: OperationIndex) -> Vec<Effect> {
+    pub fn poll(&mut self, now: MonotonicTime, commit: OperationIndex) -> Vec<ConsumerEffect> {
         if let Some(epoch) = &mut self.epoch {
             epoch.poll(now, commit, &mut self.context);
         }
         std::mem::take(&mut self.context.effects)
     }
 
-    /// When to poll again without an event. New commits need no poll, because a [`Purpose::Scan`] waits for them.
+    /// When to poll again without an event. New commits need no poll, because a [`ConsumerReadPurpose::Scan`] waits for them.
     pub fn deadline(&self) -> MonotonicTime {
-        self.epoch.as_ref().map_or(MonotonicTime::NEVER, Epoch::deadline)
+        self.epoch
+            .as_ref()
+            .map_or(MonotonicTime::NEVER, ConsumerEpoch::deadline)
     }
 }

@@ -1,8 +1,8 @@
-//! The time of the log, which all leaders share. A wait that is stored ends by that time, because the wall clocks of replicators may differ.
+//! The log time, which all leaders share. A wait that is stored ends by that time, because the wall clocks of replicators may differ.
 
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-/// The node's latest report of the time of the log.
+/// The node's latest report of the log time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogClock {
     pub(crate) reported: UnixMicros,
@@ -10,7 +10,7 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// The time of the log at a moment that is not before the report.
+    /// The log time at a moment that is not before the report.
     pub(crate) fn time_at(self, moment: MonotonicTime) -> UnixMicros {
         self.reported + (moment - self.reported_at)
     }

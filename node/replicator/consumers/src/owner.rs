@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use raftlog_proto::v1::ConsumerCaller;
 
 /// The prefix of an owner that has several names. No submitter begins like this.
-const SEVERAL: &str = "certificate:";
+const MULTI_NAME_PREFIX: &str = "certificate:";
 const SEPARATOR: &str = ",";
 
 /// The owner of a consumer that the caller creates.
@@ -19,13 +19,13 @@ pub(crate) fn of(caller: &ConsumerCaller) -> String {
     if names.len() == 1 {
         return caller.name.clone();
     }
-    format!("{SEVERAL}{}", Vec::from_iter(names).join(SEPARATOR))
+    format!("{MULTI_NAME_PREFIX}{}", Vec::from_iter(names).join(SEPARATOR))
 }
 
 /// Whether the caller is that owner.
 pub(crate) fn is(caller: &ConsumerCaller, owner: &str) -> bool {
     let has = |wanted: &str| caller.certificate_names.iter().any(|name| escape(name) == wanted);
-    match owner.strip_prefix(SEVERAL) {
+    match owner.strip_prefix(MULTI_NAME_PREFIX) {
         Some(names) => names.split(SEPARATOR).all(has),
         // An administrator may name a client as its rule does.
         None => caller.name == owner || caller.names_in_rules.iter().any(|name| name == owner),

@@ -7,23 +7,23 @@ use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use crate::api::CallId;
+use crate::api::ConsumerCallId;
 use crate::filter;
 
 /// Identifies a consumer for as long as its start and its filter stay the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Generation(pub u64);
+pub struct ConsumerGeneration(pub u64);
 
 /// The operations that a read is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Selection {
-    /// Those that match the filter of a consumer.
+pub enum SubjectSelection {
+    /// Operations that match the filter of a consumer.
     Filter(Arc<ConsumerFilter>),
-    /// Those with this subject, or without one if it is empty.
+    /// Operations with this subject, or without a subject if the string is empty.
     Subject(Arc<str>),
 }
 
-impl Selection {
+impl SubjectSelection {
     /// Whether an operation with this subject is selected.
     pub fn matches(&self, subject: &str) -> bool {
         match self {
@@ -35,34 +35,34 @@ impl Selection {
 
 /// Why the core reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Purpose {
+pub enum ConsumerReadPurpose {
     /// For the operations after the position. A scan replaces the previous scan of its generation, which then needs no result.
     Scan,
     /// For the next operations of this open queue.
     Refill(Arc<str>),
     /// For the next operations of all open queues that have already read the log up to the first index.
     RefillAll,
-    /// For the `$erase` operations that the consumer does not obey yet.
+    /// For the `$erase` operations that the consumer has not applied yet.
     Erasures,
-    /// To count the selected operations for the tally with this number. The result is [`Found::Count`].
+    /// To count the selected operations for the pending count with this number. The result is [`ConsumerReadResult::Count`].
     Count(u64),
-    /// To count only those whose time is at most this. The result is [`Found::Due`].
+    /// To count only those whose time is at most this. The result is [`ConsumerReadResult::Due`].
     CountDue(u64, UnixMicros),
     /// For the first operation of the subject that this call asks about.
-    Subject(CallId),
+    Subject(ConsumerCallId),
 }
 
-/// A request for the selected operations from an index on, without stubs. Each gets one result, unless it is replaced or forgotten.
+/// A request for the selected operations from an index on, without tombstones. Each gets one result, unless it is replaced or cancelled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Read {
+pub struct ConsumerReadRequest {
     /// The name of the consumer.
     pub consumer: Arc<str>,
     /// Its generation.
-    pub generation: Generation,
+    pub generation: ConsumerGeneration,
     /// The purpose of the result.
-    pub purpose: Purpose,
+    pub purpose: ConsumerReadPurpose,
     /// The operations that are wanted.
-    pub selection: Selection,
+    pub selection: SubjectSelection,
     /// The first index; at least 1.
     pub from: OperationIndex,
     /// The last index. It is committed, though the replicator may learn that only later. Only a scan may have no last index: it then waits
@@ -72,9 +72,9 @@ pub struct Read {
     pub bytes_max: usize,
 }
 
-/// The result of a [`Read`].
+/// The result of a [`ConsumerReadRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum ConsumerReadResult {
     /// All selected operations from the first index on. The result may end early, even without an operation.
     Operations {
         /// In ascending order.
@@ -98,11 +98,11 @@ pub enum Found {
     },
     /// The read needs a damaged chunk. It is repeated like one that has failed, because the file may be put back.
     Damaged,
-    /// The read has failed for now.
+    /// The read has failed with a transient error.
     Failed,
 }
 
-/// An upper bound of the size of an operation, in memory and in an answer.
+/// An upper bound of the size of an operation, in memory and in a response.
 pub fn weight(operation: &LoggedOperation) -> usize {
     /// The size of an operation in memory, without its data, texts and headers.
     const FIXED_BYTES: usize = 256;

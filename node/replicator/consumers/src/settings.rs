@@ -9,9 +9,9 @@ use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
 use raftlog_time::ExponentialBackoff;
 
-use crate::api::{Refusal, require};
+use crate::api::{ConsumerRejection, require};
 use crate::filter;
-use crate::read::Selection;
+use crate::read::SubjectSelection;
 
 const NAME_BYTES_MAX: usize = 128;
 pub(crate) const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
@@ -25,7 +25,7 @@ const JITTER: f64 = 0.25;
 
 /// Which operations are delivered one after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum DeliveryOrder {
     /// The operations of each subject are delivered in order, and different subjects independently.
     Subject,
     /// All operations of the consumer are delivered in order.
@@ -34,10 +34,10 @@ pub enum Order {
 
 /// Valid settings. [`v1::ConsumerSettings`] describes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
+pub struct ValidatedConsumerSettings {
     /// Its subjects and prefixes are sorted, so that equal filters are equal values.
     pub(crate) filter: Arc<ConsumerFilter>,
-    pub(crate) order: Order,
+    pub(crate) order: DeliveryOrder,
     pub(crate) start: Option<At>,
     pub(crate) lease_timeout: Duration,
     backoff_min: Duration,
@@ -53,7 +53,7 @@ pub struct Settings {
 }
 
 /// Checks the name of a consumer.
-pub fn check_name(name: &str) -> Result<(), Refusal> {
+pub fn check_name(name: &str) -> Result<(), ConsumerRejection> {
     let is_letter = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let mut bytes = name.as_bytes().iter();
     require(
@@ -64,12 +64,12 @@ pub fn check_name(name: &str) -> Result<(), Refusal> {
     )
 }
 
-impl Settings {
+impl ValidatedConsumerSettings {
     /// The defaults.
     pub(crate) fn new(owner: String) -> Self {
         Self {
             filter: Arc::default(),
-            order: Order::Subject,
+            order: DeliveryOrder::Subject,
             start: None,
             lease_timeout: Duration::from_secs(30),
             backoff_min: Duration::from_secs(1),
@@ -84,17 +84,17 @@ impl Settings {
     }
 
     /// Returns these settings, overridden by those that a declaration gives. A start that is already set is not overridden.
-    pub(crate) fn with(&self, given: &v1::ConsumerSettings) -> Result<Self, Refusal> {
+    pub(crate) fn with(&self, given: &v1::ConsumerSettings) -> Result<Self, ConsumerRejection> {
         let order = match ConsumerOrder::try_from(given.order) {
             Ok(ConsumerOrder::Unspecified) => self.order,
-            Ok(ConsumerOrder::Subject) => Order::Subject,
-            Ok(ConsumerOrder::Log) => Order::Log,
-            Err(_) => return Err(Refusal::Invalid("order is subject or log".into())),
+            Ok(ConsumerOrder::Subject) => DeliveryOrder::Subject,
+            Ok(ConsumerOrder::Log) => DeliveryOrder::Log,
+            Err(_) => return Err(ConsumerRejection::Invalid("order is subject or log".into())),
         };
         let duration = |milliseconds: Option<u64>| milliseconds.map(Duration::from_millis);
         let min = duration(given.backoff_min_milliseconds);
         let max = duration(given.backoff_max_milliseconds);
-        let filter = given.filter.as_ref().map(filter::checked).transpose()?;
+        let filter = given.filter.as_ref().map(filter::normalized).transpose()?;
         let attempt_timeout = duration(given.attempt_timeout_milliseconds).or(self.attempt_timeout);
         let settings = Self {
             filter: filter.unwrap_or_else(|| Arc::clone(&self.filter)),
@@ -142,8 +142,9 @@ impl Settings {
         self.earlier_delay = (shortest < self.delay).then_some(shortest);
     }
 
-    /// Whether this shorter delay may be that of an earlier release. That a consumer has had no delay does not permit every delay.
-    pub(crate) fn permits_return_to(&self, delay: Duration) -> bool {
+    /// Whether this shorter delay may be that of an earlier release of the workers. An earlier absence of a delay does not permit every
+    /// delay.
+    pub(crate) fn permits_rollback_to(&self, delay: Duration) -> bool {
         match self.earlier_delay {
             Some(Duration::ZERO) => delay.is_zero(),
             Some(earlier) => earlier <= delay,
@@ -154,8 +155,8 @@ impl Settings {
     /// The settings as clients get them.
     pub fn to_wire(&self) -> v1::ConsumerSettings {
         let order = match self.order {
-            Order::Subject => ConsumerOrder::Subject,
-            Order::Log => ConsumerOrder::Log,
+            DeliveryOrder::Subject => ConsumerOrder::Subject,
+            DeliveryOrder::Log => ConsumerOrder::Log,
         };
         v1::ConsumerSettings {
             filter: Some((*self.filter).clone()),
@@ -177,7 +178,7 @@ impl Settings {
     }
 
     /// The name of something that is set here and needs feature level 5, because version 0.3.0 does not know it.
-    pub fn feature_of_level_5(&self) -> Option<&'static str> {
+    pub fn gated_feature(&self) -> Option<&'static str> {
         if self.attempt_timeout.is_some() {
             Some("attempt_timeout")
         } else if !self.delay.is_zero() {
@@ -193,23 +194,23 @@ impl Settings {
     }
 
     /// Selects all operations of the consumer.
-    pub fn selection(&self) -> Selection {
-        Selection::Filter(Arc::clone(&self.filter))
+    pub fn selection(&self) -> SubjectSelection {
+        SubjectSelection::Filter(Arc::clone(&self.filter))
     }
 
     /// The name of the queue that a match with this subject belongs to. With the order `log`, the only queue has the empty name.
     pub fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
         match self.order {
-            Order::Subject => subject,
-            Order::Log => "",
+            DeliveryOrder::Subject => subject,
+            DeliveryOrder::Log => "",
         }
     }
 
     /// Selects the operations of a queue.
-    pub(crate) fn selection_of(&self, queue: &Arc<str>) -> Selection {
+    pub(crate) fn selection_of(&self, queue: &Arc<str>) -> SubjectSelection {
         match self.order {
-            Order::Subject => Selection::Subject(Arc::clone(queue)),
-            Order::Log => self.selection(),
+            DeliveryOrder::Subject => SubjectSelection::Subject(Arc::clone(queue)),
+            DeliveryOrder::Log => self.selection(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::api::{Refusal, require};
+use crate::api::{ConsumerRejection, require};
 
 const BYTES_MAX: usize = 64;
 
@@ -12,7 +12,7 @@ pub struct WorkerName(Arc<str>);
 
 impl WorkerName {
     /// Checks a name.
-    pub fn parse(text: &str) -> Result<Self, Refusal> {
+    pub fn parse(text: &str) -> Result<Self, ConsumerRejection> {
         require(
             text.len() <= BYTES_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~')),
             "the name of a worker has at most 64 printable ASCII characters",

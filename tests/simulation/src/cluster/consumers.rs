@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_consumers::{Found, Limits, Purpose, Read, weight};
+use raftlog_consumers::{
+    ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
+};
 use raftlog_core::Input;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::feature::FeatureLevel;
@@ -33,14 +35,14 @@ const FETCH_WAIT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 struct Fetch {
     reader: Target,
-    read: Read,
+    read: ConsumerReadRequest,
     until: MonotonicTime,
 }
 
 #[derive(Debug)]
 pub(super) struct Consuming {
     pub(super) world: World,
-    limits: Limits,
+    limits: ConsumerLimits,
     /// With the number of starts of their replicators.
     servers: BTreeMap<NodeNumber, (u64, Server)>,
     fetches: BTreeMap<u64, Fetch>,
@@ -58,9 +60,9 @@ impl Cluster {
     pub(super) fn begin_consumers(&mut self) {
         let random = ChaCha8Rng::seed_from_u64(self.options.seed ^ 0x0063_6f6e_7375_6d65);
         let mut world = World::new(random, ["orders/0", "orders/2", "orders/1"]);
-        let limits = Limits {
+        let limits = ConsumerLimits {
             cache_bytes: world.clients.one_of(&[256 << 10, 8 << 20]),
-            ..Limits::default()
+            ..ConsumerLimits::default()
         };
         self.consuming = Some(Consuming {
             world,
@@ -179,7 +181,7 @@ impl Cluster {
             self.agenda.add(
                 self.now,
                 fetch.reader,
-                Happening::ConsumersFound(Box::new((fetch.read, Found::Failed))),
+                Happening::ConsumersFound(Box::new((fetch.read, ConsumerReadResult::Failed))),
             );
         }
         // A replicator may serve although its node no longer leads.
@@ -322,7 +324,12 @@ impl Cluster {
             .min()
     }
 
-    fn read_for_consumers(&mut self, number: NodeNumber, read: Read, commit: OperationIndex) -> Option<()> {
+    fn read_for_consumers(
+        &mut self,
+        number: NodeNumber,
+        read: ConsumerReadRequest,
+        commit: OperationIndex,
+    ) -> Option<()> {
         let holds = |other: &NodeNumber| {
             self.readable(number, *other)
                 .is_some_and(|(first, last)| (first..=last).contains(&read.from))
@@ -345,10 +352,12 @@ impl Cluster {
             &read.purpose,
             consuming.world.log.first_selected(&read, to),
         ) {
-            (None, ..) if read.from < first => Found::Gone { first },
-            (None, ..) => Found::Failed,
-            (_, Purpose::Count(_), _) => Found::Count(consuming.world.log.count(&read, commit)),
-            (_, _, None) => Found::Operations {
+            (None, ..) if read.from < first => ConsumerReadResult::Gone { first },
+            (None, ..) => ConsumerReadResult::Failed,
+            (_, ConsumerReadPurpose::Count(_), _) => {
+                ConsumerReadResult::Count(consuming.world.log.count(&read, commit))
+            }
+            (_, _, None) => ConsumerReadResult::Operations {
                 operations: Vec::new(),
                 through: to,
             },
@@ -399,18 +408,30 @@ impl Cluster {
                 break;
             }
         }
-        let found = through.map_or(Found::Failed, |through| Found::Operations { operations, through });
+        let found = through.map_or(ConsumerReadResult::Failed, |through| {
+            ConsumerReadResult::Operations { operations, through }
+        });
         self.send_found(reader, read, found)
     }
 
-    fn send_found(&mut self, reader: Target, read: Read, found: Found) -> Option<()> {
+    fn send_found(
+        &mut self,
+        reader: Target,
+        read: ConsumerReadRequest,
+        found: ConsumerReadResult,
+    ) -> Option<()> {
         let at = self.now + self.consuming.as_mut()?.world.clients.span(2);
         self.agenda
             .add(at, reader, Happening::ConsumersFound(Box::new((read, found))));
         Some(())
     }
 
-    pub(super) fn consumers_found(&mut self, number: NodeNumber, read: &Read, found: Found) {
+    pub(super) fn consumers_found(
+        &mut self,
+        number: NodeNumber,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+    ) {
         let now = self.shown(number);
         if let Some((server, world)) = self.server(number) {
             server.found(now, read, found, world);

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::table::Changes;
-use raftlog_consumers::{Found, Limits, Purpose, Read, weight};
+use raftlog_consumers::{
+    ConsumerLimits, ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight,
+};
 use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
@@ -98,7 +100,7 @@ enum Happening {
     /// The replicator learns the commit index.
     Learn,
     /// For the core of this process.
-    Found(u64, Read, Found),
+    Found(u64, ConsumerReadRequest, ConsumerReadResult),
     /// The checkpoint that the node has is committed.
     Commit(u64),
     /// For the core in this epoch.
@@ -112,7 +114,7 @@ enum Happening {
 struct Run {
     world: World,
     server: Server,
-    limits: Limits,
+    limits: ConsumerLimits,
     planted: Planted,
     subjects: u32,
     read_milliseconds_max: u64,
@@ -141,7 +143,7 @@ impl Run {
     fn new(seed: u64, scenario: Scenario, planted: Planted) -> Self {
         let mut world = World::new(ChaCha8Rng::seed_from_u64(seed), ["s0", "s2", "s1"]);
         world.clients.scenario = scenario;
-        let limits = Limits {
+        let limits = ConsumerLimits {
             queues_max: world.clients.one_of(&[2, 12, 10_000, 10_000]),
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
         };
@@ -532,14 +534,14 @@ impl Run {
         Ok(())
     }
 
-    fn read(&mut self, read: &Read) -> Found {
+    fn read(&mut self, read: &ConsumerReadRequest) -> ConsumerReadResult {
         if self.world.clients.goes_wrong(40) {
-            return Found::Failed;
+            return ConsumerReadResult::Failed;
         } else if read.from < self.first {
-            return Found::Gone { first: self.first };
-        } else if let Purpose::Count(_) = read.purpose {
-            return Found::Count(self.world.log.count(read, self.commit));
-        } else if let Purpose::CountDue(_, due_through) = read.purpose {
+            return ConsumerReadResult::Gone { first: self.first };
+        } else if let ConsumerReadPurpose::Count(_) = read.purpose {
+            return ConsumerReadResult::Count(self.world.log.count(read, self.commit));
+        } else if let ConsumerReadPurpose::CountDue(_, due_through) = read.purpose {
             return self.world.log.count_due(read, due_through, self.commit);
         }
         let mut through = read.to.unwrap_or(self.commit);
@@ -561,12 +563,12 @@ impl Run {
                 operations.push(operation);
             }
             if bytes >= read.bytes_max {
-                return Found::Operations {
+                return ConsumerReadResult::Operations {
                     operations,
                     through: index,
                 };
             }
         }
-        Found::Operations { operations, through }
+        ConsumerReadResult::Operations { operations, through }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_consumers::{Refusal, Request, Response};
+use raftlog_consumers::{ConsumerRejection, Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerOrder, LeaseAction};
 use raftlog_raft::ids::OperationIndex;
@@ -365,10 +365,10 @@ impl Clients {
     }
 
     /// The owner gives up what is gone, and sometimes what has failed.
-    pub(super) fn answered(&mut self, name: &str, answer: &Result<Response, Refusal>) {
+    pub(super) fn answered(&mut self, name: &str, answer: &Result<Response, ConsumerRejection>) {
         let repair = match answer {
-            Err(Refusal::NoSuchConsumer(_)) => Repair::Declare,
-            &Err(Refusal::OutOfRange { first, .. }) if self.is_calm || self.goes_wrong(10) => {
+            Err(ConsumerRejection::NoSuchConsumer(_)) => Repair::Declare,
+            &Err(ConsumerRejection::OutOfRange { first, .. }) if self.is_calm || self.goes_wrong(10) => {
                 Repair::Reset(first)
             }
             Ok(Response::Queues(listed)) => {

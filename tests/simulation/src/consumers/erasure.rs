@@ -1,7 +1,7 @@
 //! Consumers obey erasures: no lease has erased data, and the errors that quote them vanish.
 
-use raftlog_consumers::stored::Stored;
-use raftlog_consumers::{Effect, Response};
+use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumers::{ConsumerEffect, Response};
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 
@@ -30,9 +30,9 @@ impl World {
 }
 
 /// Checks the effects of a poll with this commit index.
-pub(super) fn check_leases(effects: &[Effect], commit: OperationIndex, world: &World) -> Verdict {
+pub(super) fn check_leases(effects: &[ConsumerEffect], commit: OperationIndex, world: &World) -> Verdict {
     for effect in effects {
-        let Effect::Answer(_, Ok(Response::Pull(response))) = effect else {
+        let ConsumerEffect::Respond(_, Ok(Response::Pull(response))) = effect else {
             continue;
         };
         for operation in response.leases.iter().flat_map(|lease| &lease.operations) {
@@ -53,7 +53,7 @@ pub(super) fn check_leases(effects: &[Effect], commit: OperationIndex, world: &W
 }
 
 /// Checks that no error quotes data of the erasures that a consumer claims to obey.
-pub(super) fn check_errors(stored: &Stored, world: &mut World) -> Verdict {
+pub(super) fn check_errors(stored: &StoredConsumer, world: &mut World) -> Verdict {
     for row in stored.rows.values() {
         if let Some(erasure) = quoted_index(&row.error).and_then(|index| world.log.erasure_of(index)) {
             world.coverage.count(Seen::ErrorQuotesErased);

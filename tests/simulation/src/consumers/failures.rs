@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::Row;
+use raftlog_consumers::stored::StoredQueueRow;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Moment;
@@ -57,7 +57,7 @@ pub(super) struct Failures {
 
 impl Failures {
     /// What a new leader knows from a row that was checked.
-    pub(super) fn of(moment: Moment, row: &Row) -> Self {
+    pub(super) fn of(moment: Moment, row: &StoredQueueRow) -> Self {
         let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| Wait {
             until: moment.now + (wait.until - log_time),
             stored_until: Some(wait.until),
@@ -123,11 +123,12 @@ impl Failures {
     }
 
     /// Checks that the row has the wait, if that has to be stored.
-    pub(super) fn check_wait(&self, queue: &str, row: Option<&Row>) -> Verdict {
+    pub(super) fn check_wait(&self, queue: &str, row: Option<&StoredQueueRow>) -> Verdict {
         let Some(until) = self.wait.and_then(|wait| wait.stored_until) else {
             return Ok(());
         };
-        let is_stored = |row: &Row| row.is_parked || row.wait.is_some_and(|wait| wait.until >= until);
+        let is_stored =
+            |row: &StoredQueueRow| row.is_parked || row.wait.is_some_and(|wait| wait.until >= until);
         demand(row.is_some_and(is_stored), "a long wait is stored", || {
             format!("'{queue}' waits until {until:?}, and has {row:?}")
         })

@@ -62,7 +62,7 @@ impl Lease {
         }
     }
 
-    pub(super) fn inherited(now: MonotonicTime, number: u64, stored: &stored::Lease) -> Self {
+    pub(super) fn inherited(now: MonotonicTime, number: u64, stored: &stored::StoredLease) -> Self {
         let operations = stored.operations.iter().map(|index| index.0);
         Self {
             token: stored.token.clone(),
@@ -108,7 +108,7 @@ impl Lease {
         self.runs() || !(self.operations.is_empty() || self.may_be_outdated || self.may_be_erased)
     }
 
-    pub(super) fn is_stored_as(&self, stored: &stored::Lease) -> bool {
+    pub(super) fn is_stored_as(&self, stored: &stored::StoredLease) -> bool {
         let operations = stored.operations.iter().map(|index| &index.0);
         self.token == stored.token
             && self.worker == stored.worker.as_str()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{self, LeaseAction};
 use raftlog_time::MonotonicTime;
 
@@ -69,7 +69,12 @@ impl Leases {
     }
 
     /// What a new leader has to continue from a table that was checked.
-    pub(super) fn of(moment: Moment, stored: &Stored, progress: &Progress, world: &mut World) -> Self {
+    pub(super) fn of(
+        moment: Moment,
+        stored: &StoredConsumer,
+        progress: &Progress,
+        world: &mut World,
+    ) -> Self {
         let mut leases = Self::new(Policy::default().with(&stored.settings.to_wire()));
         for (queue, row) in &stored.rows {
             let mut failures = Failures::of(moment, row);
@@ -365,7 +370,7 @@ impl Leases {
     }
 
     /// Takes a retry of all queues. It leaves those with a running lease alone.
-    pub(super) fn retry(&mut self, before: &Stored) {
+    pub(super) fn retry(&mut self, before: &StoredConsumer) {
         self.failures.retain(|queue, failures| {
             if !self.by_queue.get(queue).is_some_and(Lease::runs) {
                 failures.forgive();
@@ -388,7 +393,13 @@ impl Leases {
     }
 
     /// Takes a redelivery. A running lease goes on, but can no longer finish the operations that have to come again.
-    pub(super) fn redeliver(&mut self, queue: &str, from: u64, before: &Stored, coverage: &mut Coverage) {
+    pub(super) fn redeliver(
+        &mut self,
+        queue: &str,
+        from: u64,
+        before: &StoredConsumer,
+        coverage: &mut Coverage,
+    ) {
         if before.rows.get(queue).is_none_or(|row| from < row.next.0) {
             self.failures.remove(queue);
         }
@@ -425,7 +436,7 @@ impl Leases {
     }
 
     /// Checks the parked queues and the waits of a consumer.
-    pub(super) fn check(&self, stored: &Stored) -> Verdict {
+    pub(super) fn check(&self, stored: &StoredConsumer) -> Verdict {
         for (queue, _) in stored.rows.iter().filter(|(_, row)| row.is_parked) {
             let failures = self.failures.get(&**queue);
             demand(
@@ -440,7 +451,7 @@ impl Leases {
     }
 
     /// Checks that a handover has stored the running leases, and no others.
-    pub(super) fn check_handover(&self, stored: &Stored) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> Verdict {
         let has_all = self
             .by_queue
             .iter()

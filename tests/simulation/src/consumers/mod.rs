@@ -34,8 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::table::{Changes, Table};
-use raftlog_consumers::stored::{self, Stored};
-use raftlog_consumers::{Refusal, Response};
+use raftlog_consumers::stored::{self, StoredConsumer};
+use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
@@ -149,7 +149,7 @@ impl World {
         &mut self,
         now: MonotonicTime,
         errand: &Errand,
-        answer: &Result<Response, Refusal>,
+        answer: &Result<Response, ConsumerRejection>,
     ) -> Vec<u64> {
         self.clients.answered(errand.name, answer);
         let mut numbers = Vec::new();
@@ -185,7 +185,7 @@ impl World {
     }
 }
 
-fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, Stored>, Violation> {
+fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, StoredConsumer>, Violation> {
     stored::decode(table).map_err(|error| Violation {
         invariant: "the table of consumers is valid",
         what: format!("{error}: {table:?}"),

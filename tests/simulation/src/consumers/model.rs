@@ -1,6 +1,6 @@
 //! A model of the actions that the workers and the owner of one consumer have really taken under one leader.
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_replicate_log::erasure::ErasureSelection;
 use raftlog_time::MonotonicTime;
@@ -40,7 +40,7 @@ impl Model {
     }
 
     /// A consumer of a table that was checked.
-    pub(super) fn of(moment: Moment, stored: &Stored, world: &mut World) -> Self {
+    pub(super) fn of(moment: Moment, stored: &StoredConsumer, world: &mut World) -> Self {
         let progress = Progress::of(stored, &world.log);
         Self {
             leases: Leases::of(moment, stored, &progress, world),
@@ -56,7 +56,7 @@ impl Model {
     }
 
     /// Checks that the core, or a checkpoint, agrees with the model.
-    pub(super) fn check(&self, stored: &Stored, log: &Subjects) -> Verdict {
+    pub(super) fn check(&self, stored: &StoredConsumer, log: &Subjects) -> Verdict {
         let wire = stored.settings.to_wire();
         let seen = (wire.filter.as_ref(), wire.order(), Policy::default().with(&wire));
         let own = (
@@ -80,7 +80,7 @@ impl Model {
     }
 
     /// Checks what the last checkpoint leaves to the next leader from feature level 5 on.
-    pub(super) fn check_handover(&self, stored: &Stored) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer) -> Verdict {
         self.leases.check_handover(stored)?;
         self.workers.check_handover(stored, self.progress.filter())
     }
@@ -109,7 +109,7 @@ impl Model {
         &mut self,
         worker: &str,
         given: &ConsumerSettings,
-        before: &Stored,
+        before: &StoredConsumer,
         world: &mut World,
     ) -> bool {
         let (filter, policy) = self.declared(worker, given);
@@ -126,7 +126,7 @@ impl Model {
     }
 
     /// Takes the delay that the core has shortened by itself.
-    pub(super) fn shorten(&mut self, now: MonotonicTime, stored: &Stored) -> Verdict {
+    pub(super) fn shorten(&mut self, now: MonotonicTime, stored: &StoredConsumer) -> Verdict {
         let before = self.schedule.delay;
         self.schedule.delay = Schedule::of(stored).delay;
         self.workers.check_shortening(now, [before, self.schedule.delay])
@@ -136,7 +136,7 @@ impl Model {
     pub(super) fn redeliver(
         &mut self,
         request: &v1::RedeliverRequest,
-        [before, after]: [&Stored; 2],
+        [before, after]: [&StoredConsumer; 2],
         world: &mut World,
     ) -> bool {
         let is_taken = Redelivery::of(request, after, &self.progress, &world.log) == Redelivery::Taken;
@@ -153,7 +153,7 @@ impl Model {
     pub(super) fn remove_entries(
         &mut self,
         now: MonotonicTime,
-        stored: &Stored,
+        stored: &StoredConsumer,
         pulling: &[&str],
         world: &mut World,
     ) -> Verdict {
@@ -172,7 +172,7 @@ impl Model {
         Ok(())
     }
 
-    fn set_filter(&mut self, filter: ConsumerFilter, before: &Stored, world: &mut World) {
+    fn set_filter(&mut self, filter: ConsumerFilter, before: &StoredConsumer, world: &mut World) {
         self.progress.set_filter(filter, before, &world.log);
         if self.progress.is_one_queue() {
             self.leases.refilter_only_queue();
@@ -199,7 +199,7 @@ impl Model {
     pub(super) fn retry(
         &mut self,
         request: &v1::RetryQueuesRequest,
-        before: &Stored,
+        before: &StoredConsumer,
         coverage: &mut Coverage,
     ) {
         if request.force {
@@ -212,7 +212,7 @@ impl Model {
     pub(super) fn drop_operations(
         &mut self,
         request: &v1::DropOperationsRequest,
-        [before, after]: [&Stored; 2],
+        [before, after]: [&StoredConsumer; 2],
         first_kept: u64,
         world: &mut World,
     ) -> Verdict {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{ConsumerFilter, ConsumerOrder, ConsumerSettings};
 
 use super::{Subjects, filters};
@@ -23,7 +23,7 @@ pub(super) struct Progress {
 }
 
 /// By the invariant, the operations of this queue up to the result are done, and no others.
-pub(super) fn done_through(stored: &Stored, queue: &str) -> u64 {
+pub(super) fn done_through(stored: &StoredConsumer, queue: &str) -> u64 {
     let row = stored.rows.get(queue);
     row.map_or(stored.position, |row| stored.position.min(row.next - 1))
         .0
@@ -43,7 +43,7 @@ impl Progress {
     }
 
     /// A consumer of a table that was checked.
-    pub(super) fn of(stored: &Stored, log: &Subjects) -> Self {
+    pub(super) fn of(stored: &StoredConsumer, log: &Subjects) -> Self {
         let mut progress = Self::new(&stored.settings.to_wire(), 0, log);
         for (subject, _) in log.all() {
             let done = done_through(stored, progress.queue_of(subject));
@@ -101,7 +101,7 @@ impl Progress {
 
     /// The number of pending operations that `pending_unparked` leaves out: those of parked queues that the position has passed. With the
     /// order `log`, a parked queue holds up any number.
-    pub(super) fn count_parked(&self, stored: &Stored, log: &Subjects) -> u64 {
+    pub(super) fn count_parked(&self, stored: &StoredConsumer, log: &Subjects) -> u64 {
         let mut parked = stored.rows.iter().filter(|(_, row)| row.is_parked);
         if self.is_one_queue() {
             return parked.next().map_or(0, |_| u64::MAX);
@@ -147,7 +147,7 @@ impl Progress {
     }
 
     /// Takes another filter, which applies from the position on. With the order `log`, it applies from the next operation of the queue on.
-    pub(super) fn set_filter(&mut self, filter: ConsumerFilter, before: &Stored, log: &Subjects) {
+    pub(super) fn set_filter(&mut self, filter: ConsumerFilter, before: &StoredConsumer, log: &Subjects) {
         let done = if self.is_one_queue() {
             done_through(before, "")
         } else {
@@ -162,7 +162,7 @@ impl Progress {
     }
 
     /// Checks the invariant in both directions.
-    pub(super) fn check(&self, stored: &Stored, log: &Subjects) -> Verdict {
+    pub(super) fn check(&self, stored: &StoredConsumer, log: &Subjects) -> Verdict {
         demand(stored.position <= log.last(), "a position is committed", || {
             format!("{stored:?}")
         })?;

@@ -1,7 +1,7 @@
 //! Compares the answer to a redelivery with its effect. The model then demands the operations again, like any that are not done.
 
-use raftlog_consumers::stored::Stored;
-use raftlog_consumers::{Refusal, Response};
+use raftlog_consumers::stored::StoredConsumer;
+use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_proto::v1::RedeliverRequest;
 
 use super::Subjects;
@@ -21,7 +21,7 @@ pub(super) enum Redelivery {
 impl Redelivery {
     pub(super) fn of(
         request: &RedeliverRequest,
-        after: &Stored,
+        after: &StoredConsumer,
         progress: &Progress,
         log: &Subjects,
     ) -> Self {
@@ -42,10 +42,10 @@ impl Redelivery {
         }
     }
 
-    pub(super) fn permits(self, answer: &Result<Response, Refusal>) -> bool {
+    pub(super) fn permits(self, answer: &Result<Response, ConsumerRejection>) -> bool {
         match answer {
             Ok(_) => matches!(self, Self::Taken | Self::Needless),
-            Err(Refusal::TooManyQueues(_)) => matches!(self, Self::NotTaken | Self::Needless),
+            Err(ConsumerRejection::TooManyQueues(_)) => matches!(self, Self::NotTaken | Self::Needless),
             Err(_) => self == Self::Invalid,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerSettings};
 use raftlog_time::UnixMicros;
 
@@ -17,7 +17,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn of(stored: &Stored) -> Self {
+    pub(super) fn of(stored: &StoredConsumer) -> Self {
         Self {
             delay: Duration::from_millis(stored.settings.to_wire().delay_milliseconds()),
             is_paused: stored.settings.is_paused(),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::table::Table;
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{
-    CHECKPOINT_INTERVAL, Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Refusal, Request,
-    Response, start_of, weight,
+    CHECKPOINT_INTERVAL, ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits,
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response,
+    start_of, weight,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
@@ -83,20 +84,20 @@ struct Epoch {
 #[derive(Debug)]
 pub(crate) struct Server {
     core: ConsumerCore,
-    limits: Limits,
+    limits: ConsumerLimits,
     loaded: Table,
     epoch: Epoch,
     /// The node's latest report of the time of the log, and when it came. `None` below feature level 5.
     log_time: Option<(UnixMicros, MonotonicTime)>,
-    calls: BTreeMap<CallId, Asked>,
+    calls: BTreeMap<ConsumerCallId, Asked>,
     last_call: u64,
     /// Reads that have not begun.
-    reads: Vec<Read>,
+    reads: Vec<ConsumerReadRequest>,
     weight_max: usize,
 }
 
 impl Server {
-    pub(crate) fn new(limits: Limits, planted: Planted, world: &mut World) -> Self {
+    pub(crate) fn new(limits: ConsumerLimits, planted: Planted, world: &mut World) -> Self {
         Self {
             core: ConsumerCore::new(limits, planted, world.clients.random.random()),
             limits,
@@ -224,7 +225,7 @@ impl Server {
             pull.take(1).for_each(|(id, _)| self.core.cancel(id));
         }
         self.last_call += 1;
-        let id = CallId(self.last_call);
+        let id = ConsumerCallId(self.last_call);
         world.tell(now, || format!("{id:?} at {commit}: {:?}", errand.request));
         let is_of_owner = !matches!(
             errand.request,
@@ -233,14 +234,14 @@ impl Server {
         // No answer waits for the commit of the latest update, unless that has changed the settings.
         let peek = |core: &ConsumerCore| {
             let stored = is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
-            stored.map(|stored| Stored {
+            stored.map(|stored| StoredConsumer {
                 update: None,
-                shortening: None,
+                delay_reduction: None,
                 ..stored
             })
         };
         let is_unavailable = self.log_time.is_none() && needs_level_5(&errand.request);
-        let call = Call {
+        let call = ConsumerApiCall {
             caller: ConsumerCaller {
                 admin: true,
                 ..Default::default()
@@ -296,7 +297,7 @@ impl Server {
         now: MonotonicTime,
         errand: &Errand,
         position: u64,
-        states: [Option<&Stored>; 2],
+        states: [Option<&StoredConsumer>; 2],
         world: &mut World,
     ) -> Verdict {
         let name = errand.name;
@@ -350,7 +351,7 @@ impl Server {
         }
     }
 
-    fn check(&self, name: &str, stored: Option<&Stored>, world: &World) -> Verdict {
+    fn check(&self, name: &str, stored: Option<&StoredConsumer>, world: &World) -> Verdict {
         match (self.epoch.models.get(name), stored) {
             (Some(model), Some(stored)) => model.check(stored, &world.log),
             (model, _) => demand(
@@ -395,46 +396,52 @@ impl Server {
     }
 
     /// The reads that a replicator with this commit index can begin.
-    pub(crate) fn take_reads(&mut self, commit: OperationIndex, world: &World) -> Vec<Read> {
+    pub(crate) fn take_reads(&mut self, commit: OperationIndex, world: &World) -> Vec<ConsumerReadRequest> {
         self.reads
             .extract_if(.., |read| !world.log.is_awaited(read, commit))
             .collect()
     }
 
-    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, world: &mut World) {
+    pub(crate) fn found(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        world: &mut World,
+    ) {
         world.tell(now, || match &found {
-            Found::Operations { operations, through } => {
+            ConsumerReadResult::Operations { operations, through } => {
                 let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
                 format!("{read:?} finds {indexes:?} through {through}")
             }
             other => format!("{read:?} finds {other:?}"),
         });
         match (&found, &read.purpose) {
-            (Found::Gone { first }, _) => {
+            (ConsumerReadResult::Gone { first }, _) => {
                 world.coverage.count(Seen::OutOfRange);
                 self.epoch.first_kept = self.epoch.first_kept.max(*first);
             }
-            (Found::Operations { operations, .. }, purpose) => {
+            (ConsumerReadResult::Operations { operations, .. }, purpose) => {
                 self.weight_max = operations.iter().map(weight).fold(self.weight_max, Ord::max);
                 world.coverage.count(match purpose {
-                    Purpose::Refill(_) => Seen::QueueRefilled,
-                    Purpose::RefillAll => Seen::QueuesRefilled,
-                    Purpose::Scan
-                    | Purpose::Count(_)
-                    | Purpose::CountDue(..)
-                    | Purpose::Subject(_)
-                    | Purpose::Erasures => Seen::Scanned,
+                    ConsumerReadPurpose::Refill(_) => Seen::QueueRefilled,
+                    ConsumerReadPurpose::RefillAll => Seen::QueuesRefilled,
+                    ConsumerReadPurpose::Scan
+                    | ConsumerReadPurpose::Count(_)
+                    | ConsumerReadPurpose::CountDue(..)
+                    | ConsumerReadPurpose::Subject(_)
+                    | ConsumerReadPurpose::Erasures => Seen::Scanned,
                 });
-                if *purpose == Purpose::Erasures
+                if *purpose == ConsumerReadPurpose::Erasures
                     && let Some(model) = self.epoch.models.get_mut(&read.consumer)
                 {
                     model.meet_erasures(operations, &world.log);
                 }
             }
-            (Found::Due { .. }, _) => world.coverage.count(Seen::DueCounted),
-            (Found::Count(_) | Found::Damaged | Found::Failed, _) => {}
+            (ConsumerReadResult::Due { .. }, _) => world.coverage.count(Seen::DueCounted),
+            (ConsumerReadResult::Count(_) | ConsumerReadResult::Damaged | ConsumerReadResult::Failed, _) => {}
         }
-        self.core.found(now, read, found);
+        self.core.read_completed(now, read, found);
     }
 
     /// Carries out the effects, and checks each consumer. Returns the checkpoint for the node, if there is one.
@@ -448,7 +455,8 @@ impl Server {
         let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
             matches!(
                 effect,
-                Effect::Answer(_, Ok(Response::Acknowledge(_))) | Effect::Narrowed { .. }
+                ConsumerEffect::Respond(_, Ok(Response::Acknowledge(_)))
+                    | ConsumerEffect::FilterNarrowed { .. }
             )
         });
         erasure::check_leases(&late, commit, world)?;
@@ -495,25 +503,29 @@ impl Server {
     fn carry_out(
         &mut self,
         now: MonotonicTime,
-        effects: Vec<Effect>,
+        effects: Vec<ConsumerEffect>,
         world: &mut World,
     ) -> Result<Option<EpochCheckpoint>, Violation> {
         let mut sent = None;
         for effect in effects {
             match effect {
-                Effect::Answer(id, answer) => self.answer(now, id, &answer, world)?,
-                Effect::Read(read) => {
-                    let is_scan = |it: &Read| it.generation == read.generation && it.purpose == Purpose::Scan;
+                ConsumerEffect::Respond(id, answer) => self.answer(now, id, &answer, world)?,
+                ConsumerEffect::Read(read) => {
+                    let is_scan = |it: &ConsumerReadRequest| {
+                        it.generation == read.generation && it.purpose == ConsumerReadPurpose::Scan
+                    };
                     self.reads.retain(|earlier| !(is_scan(earlier) && is_scan(&read)));
                     self.reads.push(read);
                 }
-                Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
-                Effect::Checkpoint(checkpoint) => {
+                ConsumerEffect::CancelReads(generation) => {
+                    self.reads.retain(|read| read.generation != generation)
+                }
+                ConsumerEffect::Checkpoint(checkpoint) => {
                     world.tell(now, || format!("{checkpoint:?}"));
                     self.checkpoint(&checkpoint, world)?;
                     sent = Some(checkpoint);
                 }
-                Effect::Narrowed { consumer, queues } => {
+                ConsumerEffect::FilterNarrowed { consumer, queues } => {
                     world.tell(now, || {
                         format!("{consumer} is narrowed, and gives up {queues} queues")
                     });
@@ -540,7 +552,7 @@ impl Server {
         &mut self,
         now: MonotonicTime,
         name: &str,
-        current: Option<&Stored>,
+        current: Option<&StoredConsumer>,
         world: &mut World,
     ) -> Verdict {
         if let (Some(model), Some(current)) = (self.epoch.models.get_mut(name), current)
@@ -554,7 +566,7 @@ impl Server {
     }
 
     /// Notes the truth about subjects, for the answers that may show this moment.
-    fn note_sights(&mut self, now: MonotonicTime, name: &str, current: &Stored, world: &World) {
+    fn note_sights(&mut self, now: MonotonicTime, name: &str, current: &StoredConsumer, world: &World) {
         let moment = self.moment(now);
         for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
             if let (Some(subject), Some(model)) =
@@ -604,7 +616,7 @@ impl Server {
     }
 
     /// Notes how many operations are parked, for the statuses that may show this moment.
-    fn note_parked(&mut self, name: &str, current: Option<&Stored>, world: &World) {
+    fn note_parked(&mut self, name: &str, current: Option<&StoredConsumer>, world: &World) {
         let (Some(model), Some(current)) = (self.epoch.models.get(name), current) else {
             return;
         };
@@ -659,7 +671,7 @@ impl Server {
     }
 
     /// Checks that the next leader will repeat nothing, if it begins from these consumers.
-    fn last_checkpoint(&mut self, consumers: &BTreeMap<Arc<str>, Stored>, world: &World) -> Verdict {
+    fn last_checkpoint(&mut self, consumers: &BTreeMap<Arc<str>, StoredConsumer>, world: &World) -> Verdict {
         for name in world.clients.names() {
             self.check(name, consumers.get(name), world)?;
         }
@@ -676,8 +688,8 @@ impl Server {
     fn answer(
         &mut self,
         now: MonotonicTime,
-        id: CallId,
-        answer: &Result<Response, Refusal>,
+        id: ConsumerCallId,
+        answer: &Result<Response, ConsumerRejection>,
         world: &mut World,
     ) -> Verdict {
         world.tell(now, || format!("{id:?}: {}", describe(answer)));
@@ -718,9 +730,15 @@ impl Server {
                 check_scheduled(moment, &status, &asked, model, world)?;
             }
             (Ok(Response::List(response)), ..) => self.check_subject(moment, response, &asked, world)?,
-            (Err(Refusal::Busy(_)), Request::List(_), _) => world.coverage.count(Seen::SubjectUnread),
+            (Err(ConsumerRejection::Busy(_)), Request::List(_), _) => {
+                world.coverage.count(Seen::SubjectUnread)
+            }
             (Ok(Response::Pause(_)), ..) => world.coverage.count(Seen::ConsumerPaused),
-            (Ok(_) | Err(Refusal::Invalid(_) | Refusal::TooManyQueues(_)), Request::Redeliver(_), _) => {
+            (
+                Ok(_) | Err(ConsumerRejection::Invalid(_) | ConsumerRejection::TooManyQueues(_)),
+                Request::Redeliver(_),
+                _,
+            ) => {
                 demand(
                     asked
                         .redelivery
@@ -732,7 +750,7 @@ impl Server {
             (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.., .. })), ..) => {
                 world.coverage.count(Seen::OperationDropped);
             }
-            (Err(Refusal::OutOfRange { from, first }), ..) => {
+            (Err(ConsumerRejection::OutOfRange { from, first }), ..) => {
                 demand(first > from, "the advised start is after the gap", || {
                     describe(answer)
                 })?;
@@ -742,14 +760,14 @@ impl Server {
                     || describe(answer),
                 )?;
             }
-            (Err(Refusal::Busy(_)), ..) if self.epoch.is_full => {
+            (Err(ConsumerRejection::Busy(_)), ..) if self.epoch.is_full => {
                 world.coverage.count(Seen::CommandRefusedFull);
             }
-            (Err(Refusal::FeatureUnavailable(_)), ..) if asked.is_unavailable => {
+            (Err(ConsumerRejection::FeatureUnavailable(_)), ..) if asked.is_unavailable => {
                 world.coverage.count(Seen::SettingUnavailable);
             }
-            (Err(Refusal::LeadershipLost), ..) => world.coverage.count(Seen::CommandInterrupted),
-            (Err(Refusal::NotLeading | Refusal::NoSuchConsumer(_)) | Ok(_), ..) => {}
+            (Err(ConsumerRejection::LeadershipLost), ..) => world.coverage.count(Seen::CommandInterrupted),
+            (Err(ConsumerRejection::NotLeading | ConsumerRejection::NoSuchConsumer(_)) | Ok(_), ..) => {}
             (Err(refusal), ..) => demand(false, "a valid call is served", || {
                 format!("{refusal}: {asked:?}")
             })?,
@@ -759,7 +777,7 @@ impl Server {
 }
 
 /// The workers whose pulls wait at a consumer.
-fn pulling<'a>(calls: &'a BTreeMap<CallId, Asked>, name: &str) -> Vec<&'a str> {
+fn pulling<'a>(calls: &'a BTreeMap<ConsumerCallId, Asked>, name: &str) -> Vec<&'a str> {
     let workers = calls.values().filter_map(|asked| match &asked.errand.request {
         Request::Pull(pull) if pull.name == name => Some(pull.worker.as_str()),
         _ => None,
@@ -784,7 +802,7 @@ fn subject_of(request: &Request) -> Option<&str> {
     }
 }
 
-fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, OperationIndex> {
+fn positions_of(consumers: &BTreeMap<Arc<str>, StoredConsumer>) -> BTreeMap<Arc<str>, OperationIndex> {
     consumers
         .iter()
         .map(|(name, stored)| (Arc::clone(name), stored.position))
@@ -859,7 +877,7 @@ fn check_scheduled(
     )
 }
 
-fn describe(answer: &Result<Response, Refusal>) -> String {
+fn describe(answer: &Result<Response, ConsumerRejection>) -> String {
     let Ok(Response::Pull(response)) = answer else {
         return format!("{answer:?}");
     };

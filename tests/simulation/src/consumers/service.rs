@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::{Refusal, Request, Response};
+use raftlog_consumers::{ConsumerRejection, Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder, LeaseAction};
 use raftlog_time::MonotonicTime;
@@ -382,7 +382,7 @@ impl Service {
         &mut self,
         now: MonotonicTime,
         errand: &Errand,
-        answer: &Result<Response, Refusal>,
+        answer: &Result<Response, ConsumerRejection>,
         numbers: &[u64],
         clients: &mut Clients,
     ) -> Option<()> {
@@ -430,7 +430,7 @@ impl Service {
             Ok(_) => pod.stage = Stage::Pulling,
             Err(refusal) => {
                 pod.call_at = arrives_at + REPEAT_WAIT;
-                if matches!(refusal, Refusal::NoSuchConsumer(_)) {
+                if matches!(refusal, ConsumerRejection::NoSuchConsumer(_)) {
                     pod.stage = Stage::Declaring;
                 }
             }

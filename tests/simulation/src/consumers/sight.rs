@@ -1,6 +1,6 @@
 //! The truth about one subject at one moment. The answer to a question about the subject has to fit a moment since its call.
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{ConsumerOrder, SubjectProgress, SubjectState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -21,7 +21,13 @@ pub(super) struct Sight {
 }
 
 impl Sight {
-    pub(super) fn of(moment: Moment, subject: &str, model: &Model, current: &Stored, log: &Subjects) -> Self {
+    pub(super) fn of(
+        moment: Moment,
+        subject: &str,
+        model: &Model,
+        current: &StoredConsumer,
+        log: &Subjects,
+    ) -> Self {
         let queue = model.progress.queue_of(subject);
         let first = model.progress.first_pending(log, subject);
         let scheduled = first.filter(|first| *first > model.schedule.last_due(moment, log));

@@ -1,6 +1,6 @@
 //! The calls that only steered runs have: the owner changes delays, pauses, redelivers, and asks about subjects.
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{ConsumerCore, Request};
 use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_start::At;
@@ -35,7 +35,7 @@ pub(super) fn turn(core: &ConsumerCore, world: &mut World) -> Vec<Errand> {
     errands.collect()
 }
 
-fn next_request(name: String, stored: &Stored, world: &mut World) -> Option<Request> {
+fn next_request(name: String, stored: &StoredConsumer, world: &mut World) -> Option<Request> {
     let clients = &mut world.clients;
     if stored.settings.is_paused() && (clients.is_calm || clients.goes_wrong(20)) {
         return Some(Request::Resume(v1::ResumeConsumerRequest { name }));
@@ -78,7 +78,7 @@ fn next_request(name: String, stored: &Stored, world: &mut World) -> Option<Requ
 }
 
 /// Prefers the next operations of open queues, which may be leased or have failed. Returns `None` if the log is empty.
-fn any_operation(stored: &Stored, world: &mut World) -> Option<u64> {
+fn any_operation(stored: &StoredConsumer, world: &mut World) -> Option<u64> {
     let open: Vec<_> = stored.rows.values().map(|row| row.next.0).collect();
     if !open.is_empty() && world.clients.random.random_ratio(2, 3) {
         return Some(world.clients.one_of(&open));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_consumers::{Found, Read};
+use raftlog_consumers::{ConsumerReadRequest, ConsumerReadResult};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
@@ -81,7 +81,7 @@ impl Subjects {
     }
 
     /// The number of the operations that a read selects, as far as they are committed.
-    pub(crate) fn count(&self, read: &Read, commit: OperationIndex) -> u64 {
+    pub(crate) fn count(&self, read: &ConsumerReadRequest, commit: OperationIndex) -> u64 {
         let to = read.to.unwrap_or(commit);
         let selected = self.all().filter(|(subject, _)| read.selection.matches(subject));
         let counts = selected.map(|(_, indexes)| {
@@ -95,27 +95,36 @@ impl Subjects {
     }
 
     /// Counts only the operations whose time is at most `due_through`.
-    pub(super) fn count_due(&self, read: &Read, due_through: UnixMicros, commit: OperationIndex) -> Found {
+    pub(super) fn count_due(
+        &self,
+        read: &ConsumerReadRequest,
+        due_through: UnixMicros,
+        commit: OperationIndex,
+    ) -> ConsumerReadResult {
         let last_due = self.last_with_time(|time| time <= due_through);
         let through = last_due.clamp(read.from - 1, read.to.unwrap_or(commit));
-        let due = Read {
+        let due = ConsumerReadRequest {
             to: Some(through),
             ..read.clone()
         };
-        Found::Due {
+        ConsumerReadResult::Due {
             count: self.count(&due, commit),
             through,
         }
     }
 
     /// Whether a replicator with this commit index has to wait before it answers.
-    pub(super) fn is_awaited(&self, read: &Read, commit: OperationIndex) -> bool {
+    pub(super) fn is_awaited(&self, read: &ConsumerReadRequest, commit: OperationIndex) -> bool {
         read.to
             .map_or_else(|| self.first_selected(read, commit).is_none(), |to| to > commit)
     }
 
     /// The first operation up to `to` that a read selects.
-    pub(crate) fn first_selected(&self, read: &Read, to: OperationIndex) -> Option<OperationIndex> {
+    pub(crate) fn first_selected(
+        &self,
+        read: &ConsumerReadRequest,
+        to: OperationIndex,
+    ) -> Option<OperationIndex> {
         read.from
             .through(to)
             .find(|index| read.selection.matches(self.of(index.0)))

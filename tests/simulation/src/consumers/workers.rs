@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_consumers::stored::Stored;
+use raftlog_consumers::stored::StoredConsumer;
 use raftlog_proto::v1::{self, ConsumerFilter};
 use raftlog_time::MonotonicTime;
 
@@ -42,7 +42,7 @@ pub(super) struct Workers {
     updated_delay: Option<Duration>,
 }
 
-fn update_of(stored: &Stored) -> Option<Update> {
+fn update_of(stored: &StoredConsumer) -> Option<Update> {
     stored.update.as_ref().map(|update| Update {
         worker: update.worker.as_str().to_owned(),
         filter: (*update.filter).clone(),
@@ -60,10 +60,10 @@ impl Workers {
     }
 
     /// What a new leader knows from a table that was checked.
-    pub(super) fn of(now: MonotonicTime, stored: &Stored) -> Self {
+    pub(super) fn of(now: MonotonicTime, stored: &StoredConsumer) -> Self {
         Self {
             latest_update: update_of(stored),
-            updated_delay: stored.shortening.as_ref().map(|shortening| shortening.delay),
+            updated_delay: stored.delay_reduction.as_ref().map(|shortening| shortening.delay),
             ..Self::new(now)
         }
     }
@@ -163,7 +163,7 @@ impl Workers {
     }
 
     /// Checks that a handover has stored the latest update, unless the consumer has just its filter.
-    pub(super) fn check_handover(&self, stored: &Stored, filter: &ConsumerFilter) -> Verdict {
+    pub(super) fn check_handover(&self, stored: &StoredConsumer, filter: &ConsumerFilter) -> Verdict {
         let expected = self
             .latest_update
             .as_ref()

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::table::Changes;
-use raftlog_consumers::stored::{self, Stored};
+use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::SavedSnapshot;
 use raftlog_raft::ids::LogIndex;
 
@@ -14,7 +14,7 @@ pub(super) fn with_positions_at_end(encoded: &Bytes, last: LogIndex, caught_up: 
     let consumers = stored::decode(&state.table).ok()?;
     for name in caught_up {
         let (name, before) = consumers.get_key_value(name.as_str())?;
-        let after = Stored {
+        let after = StoredConsumer {
             position: state.operation_index,
             ..before.clone()
         };

@@ -12,24 +12,26 @@ use raftlog_time::MonotonicTime;
 use rand::RngExt as _;
 
 use super::Consumer;
-use super::lease::Lease;
-use super::queue::{Queue, State};
-use super::queues::List;
-use crate::Context;
-use crate::api::{Refusal, require};
-use crate::settings::{Settings, milliseconds};
+use super::lease::QueueLease;
+use super::queue::{OpenQueue, OpenQueueState};
+use super::queues::QueueListKind;
+use crate::ConsumerContext;
+use crate::api::{ConsumerRejection, require};
+use crate::settings::{ValidatedConsumerSettings, milliseconds};
 
 const ACKS_MAX: usize = 4_096;
 const TOKEN_BYTES_MAX: usize = 256;
 const DELAY_MAX: Duration = Duration::from_hours(1);
-/// Only this much of an error is kept. A longer error is truncated and not refused, because a refusal would lose the report of the failure.
+/// Only this much of an error is kept. A longer error is truncated and not rejected, because a rejection would lose the report of the failure.
 const ERROR_BYTES_MAX: usize = 1_024;
-const EXPIRED: &str = "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
-const TIMED_OUT: &str = "the attempt has made no progress within attempt_timeout: its handler may hang";
+const LEASE_EXPIRED_ERROR: &str =
+    "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
+const ATTEMPT_TIMEOUT_ERROR: &str =
+    "the attempt has made no progress within attempt_timeout: its handler may hang";
 /// From feature level 5 on, a wait of at least this length is stored, so that it survives a change of leader.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
-/// The longest start of a text that has at most this many bytes.
+/// The longest prefix of a text that has at most this many bytes.
 pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].to_owned()
 }
@@ -40,8 +42,8 @@ impl Consumer {
         &mut self,
         now: MonotonicTime,
         acks: Vec<Acknowledgement>,
-        context: &mut Context,
-    ) -> Result<AcknowledgeResponse, Refusal> {
+        context: &mut ConsumerContext,
+    ) -> Result<AcknowledgeResponse, ConsumerRejection> {
         require(acks.len() <= ACKS_MAX, "a request has at most 4,096 acks")?;
         for ack in &acks {
             require(
@@ -69,14 +71,19 @@ impl Consumer {
     }
 
     /// Applies one acknowledgement. Returns false if its lease is lost: the token is unknown, or the queue has moved on without it.
-    fn apply_ack(&mut self, now: MonotonicTime, ack: &Acknowledgement, context: &mut Context) -> bool {
+    fn apply_ack(
+        &mut self,
+        now: MonotonicTime,
+        ack: &Acknowledgement,
+        context: &mut ConsumerContext,
+    ) -> bool {
         let action = ack.action();
         let Some(number) = self.tokens.number_of(&ack.token) else {
             return false;
         };
         if action != LeaseAction::Extend {
-            // The handler has returned, so the queue need not be kept from its worker any more.
-            self.bars.lift(number);
+            // The handler has returned, so its worker need not be excluded from the queue any more.
+            self.exclusions.remove(number);
         }
         let Some(subject) = self.queues.of_lease(number) else {
             // The lease has ended. If it ended with an acknowledgement, a repeat of that succeeds.
@@ -90,8 +97,8 @@ impl Consumer {
             .get(&subject)
             .is_some_and(|queue| queue.is_unchecked)
         {
-            // The tally may not have counted the operations of this lease.
-            self.tally = None;
+            // The pending count may not include the operations of this lease.
+            self.pending_count = None;
         }
         if action == LeaseAction::Extend {
             return self.extend_lease(now, &subject, ack, context);
@@ -100,13 +107,13 @@ impl Consumer {
         true
     }
 
-    /// Begins the timeout of a lease again. Returns false if its attempt has timed out instead.
+    /// Restarts the timeout of a lease. Returns false if its attempt has timed out instead.
     fn extend_lease(
         &mut self,
         now: MonotonicTime,
         subject: &Arc<str>,
         ack: &Acknowledgement,
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) -> bool {
         let ready = self.queues.next_turn();
         let settings = &self.settings;
@@ -115,16 +122,16 @@ impl Consumer {
             let lease = queue.lease.as_ref()?;
             let attempt_timeout = settings.attempt_timeout;
             if attempt_timeout.is_none_or(|timeout| now < lease.progress_at + timeout) {
-                let until = now + settings.lease_timeout.max(lease.terms.timeout);
-                queue.state = State::Leased { until };
-                note_obstacle(queue, &ack.error);
+                let until = now + settings.lease_timeout.max(lease.grant.timeout);
+                queue.state = OpenQueueState::Leased { until };
+                record_blocking_error(queue, &ack.error);
                 return Some(true);
             }
-            self.bars.add(subject, &lease.terms);
+            self.exclusions.add(subject, &lease.grant);
             if queue.is_leased() && queue.has_leased_operations() {
                 queue.fail();
                 queue.blame();
-                TIMED_OUT.clone_into(&mut queue.error);
+                ATTEMPT_TIMEOUT_ERROR.clone_into(&mut queue.error);
                 await_retry(now, queue, None, settings, context);
             } else if queue.is_leased() {
                 queue.state = ready;
@@ -141,7 +148,7 @@ impl Consumer {
         number: u64,
         subject: &Arc<str>,
         ack: &Acknowledgement,
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) {
         let action = ack.action();
         let through = if action == LeaseAction::Ack {
@@ -178,7 +185,7 @@ impl Consumer {
                 fail_as_reported(now, queue, ack, settings, context);
             } else if !keeps_failure {
                 queue.state = ready;
-                note_obstacle(queue, &ack.error);
+                record_blocking_error(queue, &ack.error);
             }
             let needs_reading_again = has_operations || has_failed;
             if needs_reading_again {
@@ -196,15 +203,19 @@ impl Consumer {
     }
 
     /// Ends the leases and the backoffs whose time has passed.
-    pub(super) fn expire(&mut self, now: MonotonicTime, context: &mut Context) {
-        for list in [List::LeasedFirst, List::LeasedRetry, List::Waiting] {
+    pub(super) fn expire(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
+        for list in [
+            QueueListKind::LeasedFirstAttempt,
+            QueueListKind::LeasedRetry,
+            QueueListKind::Waiting,
+        ] {
             while let Some(subject) = self.queues.due(list, now.0) {
                 self.expire_queue(now, &subject, context);
             }
         }
     }
 
-    fn expire_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, context: &mut Context) {
+    fn expire_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, context: &mut ConsumerContext) {
         let ready = self.queues.next_turn();
         let settings = &self.settings;
         self.queues.edit(subject, |queue| {
@@ -212,15 +223,15 @@ impl Consumer {
             queue.state = ready;
             if has_failed {
                 count_expiry(queue, context);
-                EXPIRED.clone_into(&mut queue.error);
+                LEASE_EXPIRED_ERROR.clone_into(&mut queue.error);
                 await_retry(now, queue, None, settings, context);
             }
         });
     }
 }
 
-/// Shows on a queue what holds its worker up, such as an endpoint that is down. That is no failed attempt.
-fn note_obstacle(queue: &mut Queue, error: &str) {
+/// Records in a queue why its worker is blocked, such as an endpoint that is down. That does not count as a failed attempt.
+fn record_blocking_error(queue: &mut OpenQueue, error: &str) {
     if !error.is_empty() && queue.has_leased_operations() {
         queue.error = truncated(error, ERROR_BYTES_MAX);
     }
@@ -229,10 +240,10 @@ fn note_obstacle(queue: &mut Queue, error: &str) {
 /// Counts the failure that a worker reports with a nack or by parking.
 fn fail_as_reported(
     now: MonotonicTime,
-    queue: &mut Queue,
+    queue: &mut OpenQueue,
     ack: &Acknowledgement,
-    settings: &Settings,
-    context: &mut Context,
+    settings: &ValidatedConsumerSettings,
+    context: &mut ConsumerContext,
 ) {
     queue.fail();
     queue.blame();
@@ -242,7 +253,7 @@ fn fail_as_reported(
         queue.expiries = 0;
     }
     if ack.action() == LeaseAction::Park {
-        queue.state = State::Parked;
+        queue.state = OpenQueueState::Parked;
     } else {
         let delay = ack.delay_milliseconds.map(Duration::from_millis);
         await_retry(now, queue, delay, settings, context);
@@ -250,8 +261,8 @@ fn fail_as_reported(
 }
 
 /// Counts an expired lease as a failed attempt. Another operation may have killed a named worker, so only a suspect is blamed for that.
-fn count_expiry(queue: &mut Queue, context: &Context) {
-    let is_named = |lease: &Lease| lease.terms.worker.is_named();
+fn count_expiry(queue: &mut OpenQueue, context: &ConsumerContext) {
+    let is_named = |lease: &QueueLease| lease.grant.worker.is_named();
     let has_named_worker = queue.lease.as_ref().is_some_and(is_named);
     let is_at_fault = !has_named_worker || queue.is_suspect();
     plant!(context.planted, EveryExpiryBlamed, let is_at_fault = true);
@@ -269,19 +280,19 @@ fn count_expiry(queue: &mut Queue, context: &Context) {
 /// After a failed attempt, parks a queue if it has used up its attempts, and otherwise has it wait for its retry.
 fn await_retry(
     now: MonotonicTime,
-    queue: &mut Queue,
+    queue: &mut OpenQueue,
     delay: Option<Duration>,
-    settings: &Settings,
-    context: &mut Context,
+    settings: &ValidatedConsumerSettings,
+    context: &mut ConsumerContext,
 ) {
     queue.rewind();
     if settings.parks_after(queue.blamed) {
-        queue.state = State::Parked;
+        queue.state = OpenQueueState::Parked;
         return;
     }
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));
     let until = now + wait;
-    queue.state = State::Waiting { until };
+    queue.state = OpenQueueState::Waiting { until };
     let log_clock = context.log_clock.filter(|_| wait >= LONG_WAIT);
     queue.long_wait_until = log_clock.map(|clock| clock.time_at(until));
 }

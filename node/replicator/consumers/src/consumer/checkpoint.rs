@@ -11,31 +11,31 @@ use raftlog_time::MonotonicTime;
 
 use super::Consumer;
 use super::acks::truncated;
-use super::queue::{Queue, State};
-use crate::stored::{self, Row, Stored, Wait};
-use crate::{AT_ONCE, Context};
+use super::queue::{OpenQueue, OpenQueueState};
+use crate::stored::{self, StoredConsumer, StoredQueueRow, StoredRetryWait};
+use crate::{AT_ONCE, ConsumerContext};
 
 /// If a consumer has no workers and its position passes only operations that do not match, the position is stored at this interval.
 const IDLE_POSITION_INTERVAL: Duration = Duration::from_mins(1);
 /// The oldest queues that are parked or have a long wait, up to this number, are stored with their error.
-const EXPLAINED_MAX: usize = 256;
+const STORED_ERRORS_MAX: usize = 256;
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
 
 /// The changes of a consumer since its last checkpoint, besides edits of its queues.
 #[derive(Debug, Default)]
-pub(crate) struct Unstored {
-    /// A command has changed it.
+pub(crate) struct ConsumerDirtyFlags {
+    /// A command has changed the consumer.
     pub(crate) has_command: bool,
     /// The position has passed a match.
     pub(super) has_passed_match: bool,
-    /// Its stored update, leases or erasure may be outdated.
-    pub(super) concerns_workers: bool,
+    /// The stored filter update, leases or erasure index may be outdated.
+    pub(super) has_worker_changes: bool,
 }
 
-/// How far a consumer is with a handover that passes its leases on.
+/// A consumer's progress in passing its leases on to the next epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Handover {
+pub(super) enum LeaseHandoverState {
     NotBegun,
     /// No lease begins or ends any more, and the next checkpoint has to store those that run.
     Due,
@@ -43,24 +43,24 @@ pub(super) enum Handover {
 }
 
 /// Whether a queue's failure survives a change of leader.
-fn has_stored_failure(queue: &Queue) -> bool {
-    queue.state == State::Parked || queue.long_wait_until.is_some()
+fn has_stored_failure(queue: &OpenQueue) -> bool {
+    queue.state == OpenQueueState::Parked || queue.long_wait_until.is_some()
 }
 
 impl Consumer {
     /// Has the next checkpoint store the running leases, so that the next epoch continues them.
     pub(crate) fn hand_over_leases(&mut self) {
-        self.handover = Handover::Due;
+        self.handover = LeaseHandoverState::Due;
     }
 
     pub(crate) fn is_handover_due(&self) -> bool {
-        self.handover == Handover::Due
+        self.handover == LeaseHandoverState::Due
     }
 
     /// Whether the consumer may differ from its stored state, so that the next checkpoint has to compare them.
     pub(crate) fn may_have_changed(&self) -> bool {
-        self.unstored.has_command
-            || self.unstored.concerns_workers
+        self.dirty.has_command
+            || self.dirty.has_worker_changes
             || self.queues.is_edited
             || self.is_handover_due()
             || self.is_position_due()
@@ -76,7 +76,7 @@ impl Consumer {
         if self.is_active() {
             self.store_position_through(commit);
         } else if now >= self.stored_at + IDLE_POSITION_INTERVAL {
-            self.store_position_through(self.ahead.position());
+            self.store_position_through(self.read_ahead.position());
         }
     }
 
@@ -96,8 +96,8 @@ impl Consumer {
     /// Whether the position has moved in a way that is worth a checkpoint.
     fn is_position_due(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| {
-            let has_moved = stored.position != self.ahead.position();
-            has_moved && (self.unstored.has_passed_match || stored.position < self.store_through)
+            let has_moved = stored.position != self.read_ahead.position();
+            has_moved && (self.dirty.has_passed_match || stored.position < self.store_through)
         })
     }
 
@@ -107,25 +107,25 @@ impl Consumer {
         &mut self,
         now: MonotonicTime,
         bytes_left: usize,
-        context: &Context,
+        context: &ConsumerContext,
     ) -> Option<Change> {
         let current = self.to_stored(context);
         plant!(context.planted, ClosedQueueStaysStored, let current = {
             let mut rows = self.stored.as_ref().map(|stored| stored.rows.clone()).unwrap_or_default();
             rows.extend(current.rows);
-            Stored { rows, ..current }
+            StoredConsumer { rows, ..current }
         });
-        let differs = |stored: &Stored| {
+        let differs = |stored: &StoredConsumer| {
             stored.rows != current.rows
                 || stored.settings != current.settings
                 || stored.leases != current.leases
                 || stored.update != current.update
-                || stored.shortening != current.shortening
+                || stored.delay_reduction != current.delay_reduction
                 || stored.erasure != current.erasure
         };
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
         let is_due =
-            self.unstored.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
+            self.dirty.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
         let change = is_due.then(|| current.change(&self.name, self.stored.as_ref()));
         if change.as_ref().is_some_and(|change| change.bytes() > bytes_left) {
             return None;
@@ -134,16 +134,16 @@ impl Consumer {
             self.stored = Some(current);
             self.stored_at = now;
         }
-        self.unstored = Unstored::default();
+        self.dirty = ConsumerDirtyFlags::default();
         if self.is_handover_due() {
-            self.handover = Handover::Stored;
+            self.handover = LeaseHandoverState::Stored;
         }
         self.queues.is_edited = false;
         change
     }
 
     /// Returns the state that a checkpoint would store now.
-    pub(crate) fn to_stored(&self, context: &Context) -> Stored {
+    pub(crate) fn to_stored(&self, context: &ConsumerContext) -> StoredConsumer {
         let failed = self
             .queues
             .all()
@@ -151,7 +151,7 @@ impl Consumer {
             .filter(|queue| has_stored_failure(queue));
         let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
         failed.sort_unstable();
-        let first_unexplained = failed.get(EXPLAINED_MAX);
+        let first_unexplained = failed.get(STORED_ERRORS_MAX);
         let mut rows = BTreeMap::new();
         for (subject, queue) in self.queues.all() {
             // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
@@ -161,22 +161,22 @@ impl Consumer {
             plant!(
                 context.planted,
                 CheckpointPassesLeased,
-                if let State::Leased { .. } = queue.state {
+                if let OpenQueueState::Leased { .. } = queue.state {
                     continue;
                 }
             );
             // `next` and `time` are lower bounds: they need not be the index and the time of an operation of this queue.
-            let mut row = Row {
+            let mut row = StoredQueueRow {
                 next: queue.next,
                 time: queue.time,
-                is_parked: queue.state == State::Parked,
+                is_parked: queue.state == OpenQueueState::Parked,
                 attempts: 0,
                 wait: None,
                 error: String::new(),
             };
             if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
                 row.attempts = queue.failures;
-                row.wait = Some(Wait {
+                row.wait = Some(StoredRetryWait {
                     until,
                     blamed: queue.blamed,
                     expiries: queue.expiries,
@@ -188,34 +188,34 @@ impl Consumer {
             }
             rows.insert(Arc::clone(subject), row);
         }
-        let mut stored = Stored {
+        let mut stored = StoredConsumer {
             settings: self.settings.clone(),
-            position: self.ahead.position(),
+            position: self.read_ahead.position(),
             rows,
             leases: BTreeMap::new(),
-            update: self.update.clone().filter(|_| context.has_level_5()),
-            shortening: self.shortening.clone(),
-            erasure: self.erasures.obeyed,
+            update: self.update.clone().filter(|_| context.has_log_clock()),
+            delay_reduction: self.delay_reduction.clone(),
+            erasure: self.erasures.applied_through,
         };
-        if self.handover != Handover::NotBegun {
+        if self.handover != LeaseHandoverState::NotBegun {
             stored.leases = self.running_leases(stored.room_for_leases(&self.name));
         }
         stored
     }
 
     /// Returns as many of the running leases as fit into `bytes_left`.
-    fn running_leases(&self, mut bytes_left: usize) -> BTreeMap<Arc<str>, stored::Lease> {
+    fn running_leases(&self, mut bytes_left: usize) -> BTreeMap<Arc<str>, stored::StoredLease> {
         let mut leases = BTreeMap::new();
         for (subject, queue) in self.queues.all() {
             let Some(running) = queue.running_lease() else {
                 continue;
             };
-            let lease = stored::Lease {
-                token: self.tokens.token_of(running.terms.number),
-                worker: running.terms.worker.clone(),
-                pull: running.terms.pull,
-                since: running.terms.since,
-                timeout: running.terms.timeout,
+            let lease = stored::StoredLease {
+                token: self.tokens.token_of(running.grant.number),
+                worker: running.grant.worker.clone(),
+                pull: running.grant.pull,
+                since: running.grant.since,
+                timeout: running.grant.timeout,
                 emptied_at: running.emptied_at,
                 operations: running.operations.iter().map(|(index, _)| *index).collect(),
             };

@@ -15,18 +15,18 @@ use raftlog_proto::v1::{ConsumerFilter, DeclareConsumerRequest};
 use raftlog_time::MonotonicTime;
 
 use super::Consumer;
-use super::workers::Worker;
-use crate::api::Refusal;
-use crate::settings::{Order, Settings};
-use crate::stored::{Shortening, Update};
+use super::workers::KnownWorker;
+use crate::api::ConsumerRejection;
+use crate::settings::{DeliveryOrder, ValidatedConsumerSettings};
+use crate::stored::{PendingDelayReduction, PendingFilterUpdate};
 use crate::worker_name::WorkerName;
-use crate::{AT_ONCE, Context, POSITION_INTERVAL, filter};
+use crate::{AT_ONCE, ConsumerContext, POSITION_INTERVAL, filter};
 
 /// A worker is **present** for this long after it was last seen. Workers that hold a pull or a lease are seen at each review, so this has
 /// to be longer than the time between two reviews.
-const PRESENT_FOR: Duration = Duration::from_secs(10);
+const PRESENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An entry stays for ten minutes after the last worker that has it. That worker may have gone as late as the review after it was seen.
-const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10).saturating_add(POSITION_INTERVAL);
+const ENTRY_GRACE_PERIOD: Duration = Duration::from_mins(10).saturating_add(POSITION_INTERVAL);
 
 /// The time that lies this long before `now`, or the earliest time.
 fn before(now: MonotonicTime, span: Duration) -> MonotonicTime {
@@ -46,10 +46,10 @@ impl Consumer {
         &self,
         worker: &WorkerName,
         declared: &Arc<ConsumerFilter>,
-        context: &Context,
+        context: &ConsumerContext,
     ) -> Arc<ConsumerFilter> {
-        // With the order `log`, an operation that no worker takes would hold up all later ones.
-        let only_adds = worker.is_named() && self.settings.order == Order::Subject;
+        // With the order `log`, an operation that no worker takes would block all later ones.
+        let only_adds = worker.is_named() && self.settings.order == DeliveryOrder::Subject;
         plant!(context.planted, UpdateReplacesFilter, let only_adds = false);
         if !only_adds {
             return Arc::clone(declared);
@@ -61,8 +61,8 @@ impl Consumer {
     /// Notes the latest update, after the consumer has taken its settings.
     pub(crate) fn note_update(&mut self, worker: WorkerName, filter: Arc<ConsumerFilter>) {
         let lacks_entries = filter != self.settings.filter;
-        self.update = lacks_entries.then_some(Update { worker, filter });
-        self.unstored.concerns_workers = true;
+        self.update = lacks_entries.then_some(PendingFilterUpdate { worker, filter });
+        self.dirty.has_worker_changes = true;
         self.deadline = AT_ONCE;
     }
 
@@ -72,19 +72,22 @@ impl Consumer {
         request: &DeclareConsumerRequest,
         worker: &WorkerName,
         declared: Duration,
-    ) -> Result<Duration, Refusal> {
+    ) -> Result<Duration, ConsumerRejection> {
         let current = self.settings.delay;
-        let is_requested = self.shortening.as_ref().is_some_and(|it| it.delay == declared);
+        let is_requested = self
+            .delay_reduction
+            .as_ref()
+            .is_some_and(|it| it.delay == declared);
         if declared >= current || (request.update && !worker.is_named()) {
             Ok(declared)
-        } else if request.update || is_requested || self.settings.permits_return_to(declared) {
+        } else if request.update || is_requested || self.settings.permits_rollback_to(declared) {
             Ok(current)
         } else {
-            Err(Refusal::LongerDelay(request.name.clone()))
+            Err(ConsumerRejection::LongerDelay(request.name.clone()))
         }
     }
 
-    /// Notes the delay of a declaration, after the consumer has taken its settings. Only an update takes back a shorter delay that waits.
+    /// Records the delay of a declaration, after its settings were applied. Only an update cancels a pending delay reduction.
     pub(crate) fn note_delay(
         &mut self,
         request: &DeclareConsumerRequest,
@@ -92,12 +95,13 @@ impl Consumer {
         delay: Duration,
     ) {
         let awaited = self
-            .shortening
+            .delay_reduction
             .as_ref()
             .map_or(self.settings.delay, |it| it.delay);
         if request.update || delay < awaited {
-            self.shortening = (delay < self.settings.delay).then_some(Shortening { worker, delay });
-            self.unstored.concerns_workers = true;
+            self.delay_reduction =
+                (delay < self.settings.delay).then_some(PendingDelayReduction { worker, delay });
+            self.dirty.has_worker_changes = true;
             self.deadline = AT_ONCE;
         }
     }
@@ -113,10 +117,10 @@ impl Consumer {
         // A declaration without a name may come from an administrator, which is no worker.
         if name.is_named() {
             self.note_worker(now, name, filter);
-            self.workers.see(now, name).delay = delay;
+            self.workers.mark_seen(now, name).delay = delay;
             // A worker that starts again under the same name numbers its pulls from 1, and has no hung handlers.
-            self.workers.see(now, name).last_pull = 0;
-            self.bars.lift_if(|bar| bar.worker == *name);
+            self.workers.mark_seen(now, name).last_pull = 0;
+            self.exclusions.remove_if(|exclusion| exclusion.worker == *name);
             self.deadline = AT_ONCE;
         }
     }
@@ -131,8 +135,8 @@ impl Consumer {
         // The workers without a name count as one, which takes everything.
         let filter = filter.filter(|_| name.is_named());
         let known = self.workers.get(name);
-        if known.is_some_and(|known| known.filter == filter && now <= known.seen + PRESENT_FOR) {
-            self.workers.see(now, name);
+        if known.is_some_and(|known| known.filter == filter && now <= known.last_seen + PRESENCE_TIMEOUT) {
+            self.workers.mark_seen(now, name);
         } else {
             self.workers.set_filter(now, name, filter);
             self.is_review_due = true;
@@ -146,15 +150,16 @@ impl Consumer {
         self.is_review_due = false;
         let pulling = self.pulls.iter().map(|pull| &pull.worker);
         for name in pulling.chain(self.queues.workers()) {
-            self.workers.see(now, name);
+            self.workers.mark_seen(now, name);
         }
-        self.workers.forget_before(before(now, ENTRY_STAYS_FOR));
-        self.bars.lift_if(|bar| self.workers.get(&bar.worker).is_none());
+        self.workers.forget_before(before(now, ENTRY_GRACE_PERIOD));
+        self.exclusions
+            .remove_if(|exclusion| self.workers.get(&exclusion.worker).is_none());
         let served = self.filters_of_present_workers(now);
-        if served == self.served {
+        if served == self.served_filters {
             return;
         }
-        self.served = served;
+        self.served_filters = served;
         self.deadline = AT_ONCE;
         for subject in self.queues.select(|_, _| true) {
             let is_unserved = self.is_unserved(&subject);
@@ -170,7 +175,7 @@ impl Consumer {
     /// Returns the distinct filters of the present workers. Returns none if one of those workers takes everything that the consumer has.
     fn filters_of_present_workers(&self, now: MonotonicTime) -> Vec<Arc<ConsumerFilter>> {
         let mut filters = Vec::new();
-        for worker in self.workers.seen_since(before(now, PRESENT_FOR)) {
+        for worker in self.workers.seen_since(before(now, PRESENCE_TIMEOUT)) {
             match &worker.filter {
                 Some(own) if !filter::covers(own, &self.settings.filter) => filters.push(Arc::clone(own)),
                 _ => return Vec::new(),
@@ -183,30 +188,36 @@ impl Consumer {
 
     /// Whether workers are present, and none of them has the queue with this subject.
     pub(super) fn is_unserved(&self, subject: &str) -> bool {
-        self.settings.order == Order::Subject
-            && !self.served.is_empty()
-            && !self.served.iter().any(|own| filter::matches(own, subject))
+        self.settings.order == DeliveryOrder::Subject
+            && !self.served_filters.is_empty()
+            && !self
+                .served_filters
+                .iter()
+                .any(|own| filter::matches(own, subject))
     }
 
     /// The entries of the filter of which no present worker has any subject.
     pub(super) fn unserved_entries(&self) -> Option<ConsumerFilter> {
-        if self.served.is_empty() {
+        if self.served_filters.is_empty() {
             return None;
         }
         filter::select_entries(&self.settings.filter, |entry| {
-            let mut shared = self.served.iter().map(|own| filter::intersection(own, entry));
+            let mut shared = self
+                .served_filters
+                .iter()
+                .map(|own| filter::intersection(own, entry));
             shared.all(|shared| shared.is_none())
         })
     }
 
-    /// Returns other settings if the time of entries or of a longer delay is up. It has to follow a review.
+    /// Returns new settings if the grace period of filter entries or of a longer delay has ended. Call it after a review of the workers.
     pub(crate) fn settings_without_old_workers(
         &self,
         now: MonotonicTime,
-        context: &Context,
-    ) -> Option<Settings> {
+        context: &ConsumerContext,
+    ) -> Option<ValidatedConsumerSettings> {
         // A new leader does not know which workers the leader before it has seen.
-        let knows_workers = now >= self.served_since + ENTRY_STAYS_FOR;
+        let knows_workers = now >= self.served_since + ENTRY_GRACE_PERIOD;
         plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
         if !knows_workers {
             return None;
@@ -221,8 +232,8 @@ impl Consumer {
         (settings != self.settings).then_some(settings)
     }
 
-    /// The pod that has declared last is often the first that an autoscaler removes, so its siblings speak for it.
-    fn is_updater_working(&self, updater: &WorkerName, is_sibling: impl Fn(&Worker) -> bool) -> bool {
+    /// The pod that has declared last is often the first that an autoscaler removes, so its siblings count in its place.
+    fn is_updater_working(&self, updater: &WorkerName, is_sibling: impl Fn(&KnownWorker) -> bool) -> bool {
         self.is_working(updater)
             || self
                 .workers
@@ -231,14 +242,14 @@ impl Consumer {
     }
 
     fn shorter_delay(&self, now: MonotonicTime) -> Option<Duration> {
-        let shortening = self.shortening.as_ref()?;
+        let shortening = self.delay_reduction.as_ref()?;
         if !self.is_updater_working(&shortening.worker, |worker| {
             worker.delay == Some(shortening.delay)
         }) {
             return None;
         }
         let mut kept = shortening.delay;
-        for worker in self.workers.seen_since(before(now, ENTRY_STAYS_FOR)) {
+        for worker in self.workers.seen_since(before(now, ENTRY_GRACE_PERIOD)) {
             kept = kept.max(worker.delay?);
         }
         (kept < self.settings.delay).then_some(kept)
@@ -253,7 +264,7 @@ impl Consumer {
         }
         let current = &self.settings.filter;
         let mut kept = (*update.filter).clone();
-        for worker in self.workers.seen_since(before(now, ENTRY_STAYS_FOR)) {
+        for worker in self.workers.seen_since(before(now, ENTRY_GRACE_PERIOD)) {
             if let Some(used) = filter::intersection(worker.filter.as_ref()?, current) {
                 kept = filter::union(&kept, &used)?;
             }
@@ -261,7 +272,7 @@ impl Consumer {
         if filter::covers(&kept, current) {
             return None;
         }
-        filter::checked(&kept).ok()
+        filter::normalized(&kept).ok()
     }
 
     /// Whether the worker holds a pull or a lease.

@@ -10,7 +10,7 @@ use crate::worker_name::WorkerName;
 
 /// To whom a lease was issued, and when.
 #[derive(Debug)]
-pub(super) struct Terms {
+pub(super) struct LeaseGrant {
     /// The number in its token.
     pub(super) number: u64,
     pub(super) worker: WorkerName,
@@ -21,10 +21,10 @@ pub(super) struct Terms {
     pub(super) timeout: Duration,
 }
 
-/// A lease whose token is still accepted. It **runs** while its queue is [`State::Leased`](super::queue::State::Leased), and has otherwise expired.
+/// A lease whose token is still accepted. It **runs** while its queue is [`OpenQueueState::Leased`](super::queue::OpenQueueState::Leased), and has otherwise expired.
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) terms: Terms,
+pub(super) struct QueueLease {
+    pub(super) grant: LeaseGrant,
     /// Its operations that are not done.
     pub(super) operations: VecDeque<(OperationIndex, UnixMicros)>,
     /// When it began, or an operation of it was last done.
@@ -40,14 +40,14 @@ pub(super) struct Lease {
     pub(super) emptied_at: Option<OperationIndex>,
 }
 
-impl Lease {
+impl QueueLease {
     pub(super) fn new(
         now: MonotonicTime,
-        terms: Terms,
+        grant: LeaseGrant,
         operations: VecDeque<(OperationIndex, UnixMicros)>,
     ) -> Self {
         Self {
-            terms,
+            grant,
             is_single: operations.len() == 1,
             operations,
             progress_at: now,

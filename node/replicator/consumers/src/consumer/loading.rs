@@ -8,14 +8,19 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
-use super::lease::{Lease, Terms};
-use super::queue::{Queue, State};
-use crate::settings::{Order, WAIT_MAX};
-use crate::stored::{self, Row, Stored};
-use crate::{Context, filter};
+use super::lease::{LeaseGrant, QueueLease};
+use super::queue::{OpenQueue, OpenQueueState};
+use crate::settings::{DeliveryOrder, WAIT_MAX};
+use crate::stored::{self, StoredConsumer, StoredQueueRow};
+use crate::{ConsumerContext, filter};
 
 impl Consumer {
-    pub(crate) fn load(now: MonotonicTime, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
+    pub(crate) fn load(
+        now: MonotonicTime,
+        name: Arc<str>,
+        stored: StoredConsumer,
+        context: &mut ConsumerContext,
+    ) -> Self {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
         let mut rows: Vec<_> = stored
             .rows
@@ -39,19 +44,30 @@ impl Consumer {
                 consumer.erasures.leased.insert(Arc::clone(subject));
             }
         }
-        consumer.erasures.obeyed = stored.erasure;
+        consumer.erasures.applied_through = stored.erasure;
         let update = stored.update.clone();
         consumer.update = update.filter(|update| filter::covers(&stored.settings.filter, &update.filter));
-        consumer.shortening.clone_from(&stored.shortening);
+        consumer.delay_reduction.clone_from(&stored.delay_reduction);
         // The first checkpoint deletes the stored leases.
-        consumer.unstored.concerns_workers = !stored.leases.is_empty();
+        consumer.dirty.has_worker_changes = !stored.leases.is_empty();
         consumer.stored = Some(stored);
         consumer
     }
 
-    fn load_queue(&mut self, now: MonotonicTime, subject: &Arc<str>, row: &Row, context: &Context) {
-        let mut queue = Queue::new(self.queues.next_turn(), row.next, row.time, self.ahead.position());
-        queue.is_unchecked = self.settings.order == Order::Log;
+    fn load_queue(
+        &mut self,
+        now: MonotonicTime,
+        subject: &Arc<str>,
+        row: &StoredQueueRow,
+        context: &ConsumerContext,
+    ) {
+        let mut queue = OpenQueue::new(
+            self.queues.next_turn(),
+            row.next,
+            row.time,
+            self.read_ahead.position(),
+        );
+        queue.is_unchecked = self.settings.order == DeliveryOrder::Log;
         // A row does not say where the last lease has ended.
         queue.leased_through = queue.last;
         if row.is_parked || row.wait.is_some() {
@@ -60,14 +76,14 @@ impl Consumer {
             queue.error.clone_from(&row.error);
         }
         if row.is_parked {
-            queue.state = State::Parked;
+            queue.state = OpenQueueState::Parked;
         } else if let Some(wait) = row.wait {
             queue.blamed = wait.blamed;
             queue.expiries = wait.expiries;
             queue.long_wait_until = Some(wait.until);
             let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
             plant!(context.planted, StoredWaitIgnored, let left = None);
-            queue.state = State::Waiting {
+            queue.state = OpenQueueState::Waiting {
                 until: now + left.unwrap_or_default().min(WAIT_MAX),
             };
         }
@@ -75,24 +91,24 @@ impl Consumer {
     }
 
     /// Continues a lease of the previous epoch, and begins its timeouts again. A lease that does not fit its row is lost.
-    fn inherit_lease(&mut self, now: MonotonicTime, subject: &Arc<str>, stored: &stored::Lease) {
-        let position = self.ahead.position();
+    fn inherit_lease(&mut self, now: MonotonicTime, subject: &Arc<str>, stored: &stored::StoredLease) {
+        let position = self.read_ahead.position();
         let queue = self.queues.all().get(subject);
         let is_at_next = |first: &OperationIndex| queue.is_some_and(|queue| queue.next == *first);
         let fits = stored.operations.first().is_none_or(is_at_next)
             && stored.operations.last().is_none_or(|last| *last <= position)
-            && queue.is_none_or(|queue| queue.state != State::Parked);
+            && queue.is_none_or(|queue| queue.state != OpenQueueState::Parked);
         if !fits {
             return;
         }
-        let leased = State::Leased {
+        let leased = OpenQueueState::Leased {
             until: now + stored.timeout.max(self.settings.lease_timeout),
         };
         if queue.is_none() {
-            let empty = Queue::new(leased, position + 1, UnixMicros::default(), position);
+            let empty = OpenQueue::new(leased, position + 1, UnixMicros::default(), position);
             self.queues.open(subject, empty);
         }
-        let terms = Terms {
+        let terms = LeaseGrant {
             number: self.tokens.inherit(&stored.token),
             worker: stored.worker.clone(),
             pull: stored.pull,
@@ -107,7 +123,7 @@ impl Consumer {
                 .map(|index| (*index, queue.time))
                 .collect();
             queue.state = leased;
-            let mut lease = Lease::new(now, terms, operations);
+            let mut lease = QueueLease::new(now, terms, operations);
             lease.emptied_at = stored.emptied_at;
             queue.lease = Some(lease);
         });

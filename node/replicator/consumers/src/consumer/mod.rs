@@ -1,31 +1,32 @@
-//! One consumer. `reading` brings operations from the log and moves the position. `pulls` has the calls of workers wait, `choosing` leases
+//! One consumer. `reading` brings operations from the log and moves the position. `pulls` queues the calls of workers, `dispatch` leases
 //! queues to them, and `acks` ends the leases. `commands` changes the consumer for its owner, and `deployment` for workers with other
 //! filters. `delay` holds operations back. `status` and `subject` describe the consumer, `checkpoint` stores it, and `loading` restores it.
 //!
-//! An operation moves from the log into `ahead`, from there into the cache of its `queue` when the position passes it, and then into a lease.
+//! An operation moves from the log into `read_ahead`, from there into the cache of its `queue` when the position passes it, and then into a
+//! lease.
 
 mod acks;
-mod ahead;
-mod bars;
 mod budget;
 mod checkpoint;
-mod choosing;
 mod commands;
 mod delay;
 mod deployment;
+mod dispatch;
 mod erasure;
-mod gathering;
+mod exclusions;
 mod lease;
 mod loading;
+mod pending_count;
+mod prefetch;
 mod pulls;
 mod queue;
 mod queues;
+mod read_ahead;
 mod reading;
 mod redelivery;
 mod status;
 mod subject;
 mod suspects;
-mod tally;
 mod tokens;
 mod workers;
 
@@ -37,29 +38,29 @@ use raftlog_proto::v1::ConsumerFilter;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::api::{CallId, Refusal};
-use crate::effect::Effect;
-use crate::read::{Generation, Purpose, Read, Selection};
-use crate::settings::Settings;
-use crate::stored::{Shortening, Stored, Update};
-use crate::{AT_ONCE, Context};
-use ahead::Ahead;
-use bars::Bars;
+use crate::api::{ConsumerCallId, ConsumerRejection};
+use crate::effect::ConsumerEffect;
+use crate::read::{ConsumerGeneration, ConsumerReadPurpose, ConsumerReadRequest, SubjectSelection};
+use crate::settings::ValidatedConsumerSettings;
+use crate::stored::{PendingDelayReduction, PendingFilterUpdate, StoredConsumer};
+use crate::{AT_ONCE, ConsumerContext};
 use budget::READ_BYTES_MAX;
-use checkpoint::{Handover, Unstored};
-use choosing::RetryShare;
-use erasure::Erasures;
-use gathering::Gathering;
-use pulls::Pull;
-use queue::Queue;
-use queues::{List, Queues};
-use reading::{Reads, WhenFull};
+use checkpoint::{ConsumerDirtyFlags, LeaseHandoverState};
+use dispatch::RetryTimeBudget;
+use erasure::ConsumerErasureState;
+use exclusions::WorkerExclusions;
+use pending_count::PendingCount;
+use prefetch::PrefetchState;
+use pulls::WaitingPull;
+use queue::OpenQueue;
+use queues::{OpenQueueTable, QueueListKind};
+use read_ahead::ReadAheadBuffer;
+use reading::{CacheFullPolicy, ConsumerReadState};
 pub(crate) use status::check_listing;
-pub(crate) use subject::Search;
-use suspects::Reservation;
-use tally::Tally;
-use tokens::Tokens;
-use workers::Workers;
+pub(crate) use subject::SubjectProgressStep;
+use suspects::WorkerReservation;
+use tokens::LeaseTokenIssuer;
+use workers::WorkerRegistry;
 
 /// A consumer is **active** for this long after the last call of a worker, or after a retry or a drop. Only an active consumer caches
 /// operations.
@@ -68,50 +69,50 @@ const ACTIVE_FOR: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Consumer {
     name: Arc<str>,
-    pub(crate) settings: Settings,
-    generation: Generation,
+    pub(crate) settings: ValidatedConsumerSettings,
+    generation: ConsumerGeneration,
     /// The matches after the position, which also determine the position.
-    ahead: Ahead,
-    queues: Queues,
-    reads: Reads,
+    read_ahead: ReadAheadBuffer,
+    queues: OpenQueueTable,
+    reads: ConsumerReadState,
     /// The pulls that wait, in the order of their arrival.
-    pulls: VecDeque<Pull>,
-    tokens: Tokens,
-    workers: Workers,
+    pulls: VecDeque<WaitingPull>,
+    tokens: LeaseTokenIssuer,
+    workers: WorkerRegistry,
     /// The filters of the present workers at the last review. Empty if there is no worker, or one that takes everything.
-    served: Vec<Arc<ConsumerFilter>>,
+    served_filters: Vec<Arc<ConsumerFilter>>,
     /// The next poll has to review the workers.
     is_review_due: bool,
     /// The latest update, if it lacks entries that the filter still has.
-    update: Option<Update>,
+    update: Option<PendingFilterUpdate>,
     /// The latest update or rollback, if it has a shorter delay than the settings.
-    shortening: Option<Shortening>,
-    bars: Bars,
-    erasures: Erasures,
+    delay_reduction: Option<PendingDelayReduction>,
+    exclusions: WorkerExclusions,
+    erasures: ConsumerErasureState,
     /// By the subject of the suspect.
-    reservations: BTreeMap<Arc<str>, Reservation>,
+    reservations: BTreeMap<Arc<str>, WorkerReservation>,
     /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
-    retry_share: RetryShare,
-    /// The number of the latest leases that were all [thin](gathering).
+    retry_budget: RetryTimeBudget,
+    /// The number of the latest leases that were all [thin](prefetch).
     thin_leases: usize,
-    gathering: Gathering,
+    prefetch: PrefetchState,
     /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
     /// counts as one operation for each queue, even if it skips several that are gone.
     done: u64,
     /// The count of pending operations, once a client has asked for the status.
-    tally: Option<Tally>,
-    /// The number of the latest tally.
-    last_tally: u64,
+    pending_count: Option<PendingCount>,
+    /// The sequence number of the latest pending count.
+    last_pending_count_number: u64,
     /// The consumer gives no lease until the command with this number is committed.
     held_by: Option<u64>,
-    pub(crate) unstored: Unstored,
-    handover: Handover,
+    pub(crate) dirty: ConsumerDirtyFlags,
+    handover: LeaseHandoverState,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
     /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
     /// whole consumer.
-    stored: Option<Stored>,
+    stored: Option<StoredConsumer>,
     /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
     /// reset.
     pub(crate) stored_at: MonotonicTime,
@@ -129,40 +130,40 @@ impl Consumer {
     pub(crate) fn new(
         now: MonotonicTime,
         name: Arc<str>,
-        settings: Settings,
+        settings: ValidatedConsumerSettings,
         position: OperationIndex,
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) -> Self {
         Self {
             name,
             settings,
             generation: context.next_generation(),
-            ahead: Ahead::after(position),
-            queues: Queues::default(),
-            reads: Reads::default(),
+            read_ahead: ReadAheadBuffer::after(position),
+            queues: OpenQueueTable::default(),
+            reads: ConsumerReadState::default(),
             pulls: VecDeque::new(),
-            tokens: Tokens::new(context.token_prefix()),
-            workers: Workers::default(),
-            served: Vec::new(),
+            tokens: LeaseTokenIssuer::new(context.token_prefix()),
+            workers: WorkerRegistry::default(),
+            served_filters: Vec::new(),
             is_review_due: false,
             update: None,
-            shortening: None,
-            bars: Bars::default(),
-            erasures: Erasures {
-                obeyed: context.last_erasure,
-                ..Erasures::default()
+            delay_reduction: None,
+            exclusions: WorkerExclusions::default(),
+            erasures: ConsumerErasureState {
+                applied_through: context.last_erasure,
+                ..ConsumerErasureState::default()
             },
             reservations: BTreeMap::new(),
             opens_next: true,
-            retry_share: RetryShare::default(),
+            retry_budget: RetryTimeBudget::default(),
             thin_leases: 0,
-            gathering: Gathering::Off,
+            prefetch: PrefetchState::Off,
             done: 0,
-            tally: None,
-            last_tally: 0,
+            pending_count: None,
+            last_pending_count_number: 0,
             held_by: None,
-            unstored: Unstored::default(),
-            handover: Handover::NotBegun,
+            dirty: ConsumerDirtyFlags::default(),
+            handover: LeaseHandoverState::NotBegun,
             store_through: OperationIndex(0),
             stored: None,
             stored_at: now,
@@ -186,20 +187,20 @@ impl Consumer {
     }
 
     pub(crate) fn cached_bytes(&self) -> usize {
-        self.ahead.bytes + self.ahead.scheduled_bytes + self.queues.cached_bytes()
+        self.read_ahead.bytes + self.read_ahead.scheduled_bytes + self.queues.cached_bytes()
     }
 
     /// Discards the matches that an inactive consumer has scanned. The log may have dropped them since, and only a new scan can tell.
     fn forget_idle_scan(&mut self) {
         if !self.is_active() {
-            self.ahead.clear();
+            self.read_ahead.clear();
         }
     }
 
     fn empty_caches_of_queues(&mut self) {
         if self.queues.cached_bytes() > 0 {
             for subject in self.queues.select(|_, queue| !queue.cached.is_empty()) {
-                self.queues.edit(&subject, Queue::rewind);
+                self.queues.edit(&subject, OpenQueue::rewind);
             }
         }
     }
@@ -210,61 +211,66 @@ impl Consumer {
         self.deadline = AT_ONCE;
     }
 
-    pub(crate) fn cancel(&mut self, id: CallId) {
+    pub(crate) fn cancel(&mut self, id: ConsumerCallId) {
         self.pulls.retain(|pull| pull.id != id);
     }
 
-    /// Abandons the consumer's reads. Returns the pulls that wait, which the caller has to answer.
-    pub(crate) fn end(self, context: &mut Context) -> impl Iterator<Item = CallId> + use<> {
-        context.effects.push(Effect::Forget(self.generation));
+    /// Abandons the consumer's reads. Returns the waiting pulls, to which the caller has to respond.
+    pub(crate) fn end(self, context: &mut ConsumerContext) -> impl Iterator<Item = ConsumerCallId> + use<> {
+        context.effects.push(ConsumerEffect::CancelReads(self.generation));
         self.pulls.into_iter().map(|pull| pull.id)
     }
 
-    /// Refuses the pulls that wait.
-    pub(crate) fn refuse_pulls(&mut self, refusal: &Refusal, context: &mut Context) {
-        let answers = self
+    /// Rejects the pulls that wait.
+    pub(crate) fn reject_pulls(&mut self, rejection: &ConsumerRejection, context: &mut ConsumerContext) {
+        let responses = self
             .pulls
             .drain(..)
-            .map(|pull| Effect::Answer(pull.id, Err(refusal.clone())));
-        context.effects.extend(answers);
+            .map(|pull| ConsumerEffect::Respond(pull.id, Err(rejection.clone())));
+        context.effects.extend(responses);
     }
 
     /// Does everything that is due. If the consumer is active, it may cache operations with a weight of `budget`.
-    pub(crate) fn poll(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
+    pub(crate) fn poll(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
         if self.has_pulls() {
             self.activate(now);
         } else if self.active_until.take_if(|until| *until <= now).is_some() {
-            self.ahead.clear();
+            self.read_ahead.clear();
         }
         let budget = if self.is_active() { budget } else { 0 };
         if !self.is_active() {
             self.empty_caches_of_queues();
         } else if budget < self.reads.budget && self.cached_bytes() / 2 > budget {
             // Other consumers need the memory that this one has borrowed.
-            self.ahead.clear();
+            self.read_ahead.clear();
             self.empty_caches_of_queues();
         }
         self.release_due(context);
-        self.review_gathering(context);
+        self.review_prefetch(context);
         if self.is_review_due {
             self.review_workers(now);
         }
         self.account_retries(now, context);
         // During a handover, workers cannot extend their leases.
-        if self.handover == Handover::NotBegun {
+        if self.handover == LeaseHandoverState::NotBegun {
             self.expire(now, context);
         }
         self.disregard_erased_leases();
-        self.pass_open_queues(budget, WhenFull::Wait);
-        self.gather(budget, context);
+        self.pass_open_queues(budget, CacheFullPolicy::Wait);
+        self.prefetch(budget, context);
         self.end_needless_reservations();
         self.serve_pulls(now, budget, context);
         self.begin_reads(now, budget, context);
-        self.continue_tally(context);
-        let timers = [List::LeasedFirst, List::LeasedRetry, List::Waiting].into_iter();
+        self.continue_pending_count(context);
+        let timers = [
+            QueueListKind::LeasedFirstAttempt,
+            QueueListKind::LeasedRetry,
+            QueueListKind::Waiting,
+        ]
+        .into_iter();
         let timers = timers.filter_map(|list| Some(MonotonicTime(self.queues.list(list).first()?.0)));
-        let times = timers.chain(self.pulls.iter().flat_map(Pull::times));
-        let times = times.chain(self.reads.times()).chain(self.active_until);
+        let times = timers.chain(self.pulls.iter().flat_map(WaitingPull::deadlines));
+        let times = times.chain(self.reads.deadlines()).chain(self.active_until);
         let times = times.chain(self.admission_times());
         self.deadline = times
             .filter(|time| *time > now)
@@ -274,14 +280,14 @@ impl Consumer {
 
     fn read_of(
         &self,
-        purpose: Purpose,
-        selection: Selection,
+        purpose: ConsumerReadPurpose,
+        selection: SubjectSelection,
         from: OperationIndex,
         to: Option<OperationIndex>,
         bytes_max: usize,
-    ) -> Read {
+    ) -> ConsumerReadRequest {
         assert!(to.is_none_or(|to| from <= to), "a read has a range");
-        Read {
+        ConsumerReadRequest {
             consumer: Arc::clone(&self.name),
             generation: self.generation,
             purpose,

@@ -9,32 +9,32 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
-use super::budget::PLENTY_DIVISOR;
-use super::queue::Queue;
-use super::queues::List;
-use crate::api::{CallId, Refusal, Response, require};
+use super::budget::LOW_WATERMARK_DIVISOR;
+use super::queue::OpenQueue;
+use super::queues::QueueListKind;
+use crate::api::{ConsumerCallId, ConsumerRejection, Response, require};
 use crate::settings::milliseconds;
 use crate::worker_name::WorkerName;
-use crate::{Context, filter};
+use crate::{ConsumerContext, filter};
 
 /// Maximum number of pulls that wait at one consumer.
 const PULLS_MAX: usize = 256;
-/// Maximum number of leases in an answer, and of operations in a lease.
+/// Maximum number of leases in a response, and of operations in a lease.
 const COUNT_MAX: usize = 1_024;
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
 const WAIT_MAX: Duration = Duration::from_mins(1);
-/// While less than [`PLENTY_BYTES`] is in memory, a pull waits up to this long for reads of operations that were committed before it, so
+/// While less than [`LOW_WATERMARK_BYTES`] is in memory, a pull waits up to this long for reads of operations that were committed before it, so
 /// that its leases are fuller.
 const FILL_WAIT: Duration = Duration::from_millis(100);
-const PLENTY_BYTES: usize = 64 << 10;
-/// While such reads may still bring a lease, a pull waits up to this long before it gets an empty answer, even if it asked not to wait.
+const LOW_WATERMARK_BYTES: usize = 64 << 10;
+/// While such reads may still bring a lease, a pull waits up to this long before it gets an empty response, even if it asked not to wait.
 const EMPTY_WAIT: Duration = Duration::from_secs(1);
 
 /// A pull that waits.
 #[derive(Debug, Clone)]
-pub(super) struct Pull {
-    pub(super) id: CallId,
+pub(super) struct WaitingPull {
+    pub(super) id: ConsumerCallId,
     pub(super) worker: WorkerName,
     /// Its number among the pulls of its worker, or 0.
     pub(super) number: u64,
@@ -45,7 +45,7 @@ pub(super) struct Pull {
     pub(super) leases_max: usize,
     /// Maximum number of operations in each lease.
     pub(super) operations_max: usize,
-    /// Maximum size of the whole answer. Its first operation may exceed it.
+    /// Maximum size of the whole response. Its first operation may exceed it.
     pub(super) bytes_max: usize,
     /// The commit index at its arrival.
     commit: OperationIndex,
@@ -56,9 +56,9 @@ pub(super) struct Pull {
     until: MonotonicTime,
 }
 
-impl Pull {
-    /// The times at which the pull may have to be answered.
-    pub(super) fn times(&self) -> [MonotonicTime; 3] {
+impl WaitingPull {
+    /// The times at which a response to the pull may be due.
+    pub(super) fn deadlines(&self) -> [MonotonicTime; 3] {
         [self.arrived + FILL_WAIT, self.arrived + EMPTY_WAIT, self.until]
     }
 
@@ -79,12 +79,12 @@ impl Consumer {
     pub(crate) fn pull(
         &mut self,
         now: MonotonicTime,
-        id: CallId,
+        id: ConsumerCallId,
         request: &v1::PullRequest,
         commit: OperationIndex,
         time: UnixMicros,
-        context: &mut Context,
-    ) -> Result<(), Refusal> {
+        context: &mut ConsumerContext,
+    ) -> Result<(), ConsumerRejection> {
         let leases = request.leases as usize;
         let operations = request.max_operations as usize;
         let bytes = request.max_bytes as usize;
@@ -95,38 +95,38 @@ impl Consumer {
             leases.max(operations) <= COUNT_MAX,
             "a pull has at most 1,024 leases with at most 1,024 operations each",
         )?;
-        require(bytes <= ANSWER_BYTES_MAX, "max_bytes is at most 4 MiB")?;
+        require(bytes <= RESPONSE_BYTES_MAX, "max_bytes is at most 4 MiB")?;
         require(wait <= WAIT_MAX, "a pull waits for at most a minute")?;
         let worker = WorkerName::parse(&request.worker)?;
-        let given_filter = request.filter.as_ref().map(filter::checked).transpose()?;
+        let given_filter = request.filter.as_ref().map(filter::normalized).transpose()?;
         require(
             request.number == 0 || (worker.is_named() && request.last_answered < request.number),
             "a pull with a number needs the name of its worker, and a lower last_answered",
         )?;
         if self.pulls.len() >= PULLS_MAX {
-            return Err(Refusal::Busy(
+            return Err(ConsumerRejection::Busy(
                 "256 pulls of this consumer wait already: ask for several leases in one pull",
             ));
         }
         let known = self.workers.get(&worker);
         if request.number > 0 && known.is_some_and(|known| request.number < known.last_pull) {
-            // The worker has given this pull up, and a later one has overtaken it.
-            context.answer(id, Ok(self.pull_response(Vec::new())));
+            // The worker has abandoned this pull, and a later one has overtaken it.
+            context.respond(id, Ok(self.pull_response(Vec::new())));
             return Ok(());
         }
         let filter = given_filter.or_else(|| known?.filter.clone());
         self.note_worker(now, &worker, filter.clone());
         if let Some(delay) = request.delay_milliseconds.filter(|_| worker.is_named()) {
-            self.workers.see(now, &worker).delay = Some(Duration::from_millis(delay));
+            self.workers.mark_seen(now, &worker).delay = Some(Duration::from_millis(delay));
         }
         self.activate(now);
         if request.number > 0 {
-            self.workers.see(now, &worker).last_pull = request.number;
+            self.workers.mark_seen(now, &worker).last_pull = request.number;
             self.end_abandoned_pulls(now, &worker, request, context);
         }
         let filter = filter.filter(|own| !filter::covers(own, &self.settings.filter));
         plant!(context.planted, FilterOfWorkerIgnored, let filter = None);
-        self.pulls.push_back(Pull {
+        self.pulls.push_back(WaitingPull {
             id,
             worker,
             number: request.number,
@@ -134,7 +134,7 @@ impl Consumer {
             delay: Duration::from_millis(request.delay_milliseconds()),
             leases_max: leases.max(1),
             operations_max: operations.max(1),
-            bytes_max: if bytes == 0 { ANSWER_BYTES_MAX } else { bytes },
+            bytes_max: if bytes == 0 { RESPONSE_BYTES_MAX } else { bytes },
             commit,
             arrived: now,
             wall_time: time,
@@ -145,14 +145,15 @@ impl Consumer {
         Ok(())
     }
 
-    /// Ends the worker's pulls between its last answered one and this one, and releases their leases. The worker has given up those pulls,
-    /// for example because a gateway or a stopping node has cut them. Their leases would otherwise have to expire.
+    /// Ends the worker's pulls between the last for which it got a response and this one, and releases their leases. The worker has
+    /// abandoned those pulls, for example because a gateway or a stopping node has interrupted them. Their leases would otherwise have to
+    /// expire.
     fn end_abandoned_pulls(
         &mut self,
         now: MonotonicTime,
         worker: &WorkerName,
         request: &v1::PullRequest,
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) {
         let first = request.last_answered + 1;
         plant!(context.planted, AnsweredPullAbandoned, let first = 1);
@@ -164,15 +165,15 @@ impl Consumer {
         self.pulls.retain(|pull| {
             let is_abandoned = pull.worker == *worker && abandoned.contains(&pull.number);
             if is_abandoned {
-                context.answer(pull.id, Ok(empty.clone()));
+                context.respond(pull.id, Ok(empty.clone()));
             }
             !is_abandoned
         });
-        self.bars
-            .lift_if(|bar| bar.worker == *worker && abandoned.contains(&bar.pull));
+        self.exclusions
+            .remove_if(|exclusion| exclusion.worker == *worker && abandoned.contains(&exclusion.pull));
         self.account_retries(now, context);
-        let never_arrived = |_: &str, queue: &Queue| {
-            let terms = queue.running_lease().map(|lease| &lease.terms);
+        let never_arrived = |_: &str, queue: &OpenQueue| {
+            let terms = queue.running_lease().map(|lease| &lease.grant);
             terms.is_some_and(|terms| terms.worker == *worker && abandoned.contains(&terms.pull))
         };
         for subject in self.queues.select(never_arrived) {
@@ -185,8 +186,8 @@ impl Consumer {
         }
     }
 
-    /// Gives leases to the pulls that wait, and answers those whose time is up.
-    pub(super) fn serve_pulls(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
+    /// Gives leases to the waiting pulls, and responds to those that have timed out.
+    pub(super) fn serve_pulls(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
         // The filters for which a pull has found nothing. `None` stands for the consumer's own.
         let mut exhausted = Vec::new();
         let mut at = 0;
@@ -196,7 +197,7 @@ impl Consumer {
                 at += 1;
                 continue;
             }
-            let has_little = self.cached_bytes() < PLENTY_BYTES.min(budget / PLENTY_DIVISOR);
+            let has_little = self.cached_bytes() < LOW_WATERMARK_BYTES.min(budget / LOW_WATERMARK_DIVISOR);
             let expects_more = (has_little || self.has_memory_to_fill(budget)) && self.is_reading_for(pull);
             if expects_more && now < pull.arrived + FILL_WAIT {
                 return;
@@ -205,13 +206,13 @@ impl Consumer {
             let reservations = self.reservations.len();
             let leases = self.lease_for(now, &pull, budget, context);
             if leases.is_empty() {
-                if self.treats_like_others(&pull) {
+                if self.depends_only_on_filter(&pull) {
                     exhausted.push(pull.filter);
                 }
                 at += 1;
             } else {
                 self.pulls.remove(at);
-                context.answer(pull.id, Ok(self.pull_response(leases)));
+                context.respond(pull.id, Ok(self.pull_response(leases)));
                 self.end_needless_reservations();
                 if self.reservations.len() < reservations {
                     // The pull of the worker that was reserved may have been passed over.
@@ -223,22 +224,22 @@ impl Consumer {
     }
 
     /// Whether only its filter decides what a pull may take, so that other pulls with that filter would fare no better.
-    fn treats_like_others(&self, pull: &Pull) -> bool {
-        self.bars.is_empty()
+    fn depends_only_on_filter(&self, pull: &WaitingPull) -> bool {
+        self.exclusions.is_empty()
             && !self.has_own_delay(pull)
-            && self.queues.list(List::Suspect).is_empty()
+            && self.queues.list(QueueListKind::Suspect).is_empty()
             && self.queues.load_of(&pull.worker).suspects == 0
     }
 
     /// A queue that a waiting pull could take if its next operation were read. The caches may be full of operations for other workers.
     pub(super) fn awaited_queue(&self) -> Option<Arc<str>> {
         let unread = || {
-            let lists = [List::Unread, List::UnreadRetry].into_iter();
+            let lists = [QueueListKind::Unread, QueueListKind::UnreadRetry].into_iter();
             lists
                 .flat_map(|list| self.queues.list(list))
                 .map(|(_, subject)| subject)
         };
-        let is_suspect = |subject: &str| self.queues.all().get(subject).is_some_and(Queue::is_suspect);
+        let is_suspect = |subject: &str| self.queues.all().get(subject).is_some_and(OpenQueue::is_suspect);
         let mut pulls = self
             .pulls
             .iter()
@@ -249,42 +250,42 @@ impl Consumer {
         awaited.filter(|_| self.gives_leases()).cloned()
     }
 
-    fn end_expired_pulls(&mut self, now: MonotonicTime, context: &mut Context) {
+    fn end_expired_pulls(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         let mut pulls = std::mem::take(&mut self.pulls);
         pulls.retain(|pull| {
             let may_get_lease =
-                self.is_refilling() || (self.is_reading_for(pull) && self.ahead.first().is_none());
+                self.is_refilling() || (self.is_reading_for(pull) && self.read_ahead.first().is_none());
             let waits = now < pull.until || (now < pull.arrived + EMPTY_WAIT && may_get_lease);
             if !waits {
-                let answer = match self.out_of_range() {
-                    Some(refusal) => Err(refusal),
+                let response = match self.out_of_range() {
+                    Some(rejection) => Err(rejection),
                     None => Ok(self.pull_response(Vec::new())),
                 };
-                context.answer(pull.id, answer);
+                context.respond(pull.id, response);
             }
             waits
         });
         self.pulls = pulls;
     }
 
-    /// Gives all pulls that wait an empty answer. Their workers pull again.
-    pub(crate) fn answer_pulls_without_leases(&mut self, context: &mut Context) {
+    /// Sends all waiting pulls an empty response. Their workers pull again.
+    pub(crate) fn end_pulls_without_leases(&mut self, context: &mut ConsumerContext) {
         for pull in std::mem::take(&mut self.pulls) {
-            context.answer(pull.id, Ok(self.pull_response(Vec::new())));
+            context.respond(pull.id, Ok(self.pull_response(Vec::new())));
         }
     }
 
     /// Whether reads may still bring operations that were committed before the pull arrived.
-    fn is_reading_for(&self, pull: &Pull) -> bool {
-        self.is_refilling() || (self.ahead.lacks_due_through(pull.commit) && self.reads.gap.is_none())
+    fn is_reading_for(&self, pull: &WaitingPull) -> bool {
+        self.is_refilling() || (self.read_ahead.lacks_due_through(pull.commit) && self.reads.gap.is_none())
     }
 
-    /// Returns the refusal for pulls if the position cannot move, because no member keeps the operations after it.
-    pub(super) fn out_of_range(&self) -> Option<Refusal> {
-        let gap = self.reads.gap.filter(|_| self.ahead.first().is_none())?;
-        Some(Refusal::OutOfRange {
-            from: self.ahead.scanned + 1,
-            first: gap.first_kept,
+    /// Returns the rejection for pulls if the position cannot move, because no member keeps the operations after it.
+    pub(super) fn out_of_range(&self) -> Option<ConsumerRejection> {
+        let gap = self.reads.gap.filter(|_| self.read_ahead.first().is_none())?;
+        Some(ConsumerRejection::OutOfRange {
+            from: self.read_ahead.scanned + 1,
+            first: gap.first_retained,
         })
     }
 

@@ -14,7 +14,7 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::lease::{Lease, Terms};
+use super::lease::{LeaseGrant, QueueLease};
 use crate::worker_name::WorkerName;
 
 /// A queue is a [suspect](super::suspects) after this many expiries in a row.
@@ -22,14 +22,14 @@ const SUSPECT_EXPIRIES: u8 = 2;
 
 /// An operation that was read, and is not leased.
 #[derive(Debug)]
-pub(super) struct Cached {
+pub(super) struct CachedOperation {
     pub(super) operation: LoggedOperation,
     pub(super) weight: usize,
     /// The key of its queue: its subject, or the empty string if the order is `log`.
     pub(super) queue: Arc<str>,
 }
 
-impl Cached {
+impl CachedOperation {
     pub(super) fn index(&self) -> OperationIndex {
         OperationIndex(self.operation.index)
     }
@@ -44,7 +44,7 @@ impl Cached {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum OpenQueueState {
     /// The queue can be leased once its next operation is cached. Lower turns come first.
     Ready { turn: u64 },
     /// A worker has a lease, which expires at this time.
@@ -59,18 +59,18 @@ pub(super) enum State {
     Held { command: u64 },
 }
 
-/// The number of a queue's operations that are not done. It is valid only while the consumer has a tally.
+/// The number of a queue's operations that are not done. It is valid only while the consumer has a pending count.
 #[derive(Debug, Default)]
-pub(super) struct Size {
-    /// It may be negative while the size is partial.
+pub(super) struct QueueDepth {
+    /// It may be negative while the depth is partial.
     pub(super) count: i64,
-    /// The tally has yet to add the operations that the queue had when the tally began.
+    /// The pending count has yet to add the operations that the queue had when counting began.
     pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Queue {
-    pub(super) state: State,
+pub(super) struct OpenQueue {
+    pub(super) state: OpenQueueState,
     /// The operations before this index are done. It is the index of the queue's next operation if that is leased or cached, or if the
     /// queue has failed. Otherwise, it may be lower.
     pub(super) next: OperationIndex,
@@ -81,18 +81,18 @@ pub(super) struct Queue {
     pub(super) last: OperationIndex,
     /// The operations from `next` up to this index are leased or cached.
     pub(super) read_through: OperationIndex,
-    pub(super) cached: VecDeque<Cached>,
+    pub(super) cached: VecDeque<CachedOperation>,
     pub(super) cached_bytes: usize,
-    pub(super) lease: Option<Lease>,
+    pub(super) lease: Option<QueueLease>,
     /// Failed attempts since the last progress or retry.
     pub(super) failures: u32,
     /// The number of those `failures` that are the fault of the next operation. Only they count towards `max_attempts`.
     pub(super) blamed: u32,
     /// The number of leases of named workers that have expired in a row.
     pub(super) expiries: u8,
-    /// If the last failure began a long wait: the time of the log at which that ends.
+    /// If the last failure began a long wait: the log time at which that ends.
     pub(super) long_wait_until: Option<UnixMicros>,
-    /// Why the last attempt has failed, or what holds its worker up.
+    /// Why the last attempt has failed, or why its worker is blocked.
     pub(super) error: String,
     /// The worker of the last failed attempt, if that was in this epoch.
     pub(super) failed_worker: Option<WorkerName>,
@@ -101,19 +101,24 @@ pub(super) struct Queue {
     /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
     pub(super) single_through: OperationIndex,
     /// Set if the last refill found that no member keeps the next operation. The members keep the operations from this index on.
-    pub(super) gone: Option<OperationIndex>,
+    pub(super) retained_from: Option<OperationIndex>,
     /// A read for this queue alone is in progress.
     pub(super) is_reading: bool,
     /// No present worker has its subject in its filter.
     pub(super) is_unserved: bool,
     /// Only with the order `log`: the lease or the failures may date from another filter, and belong to operations that no longer match.
     pub(super) is_unchecked: bool,
-    pub(super) size: Size,
+    pub(super) depth: QueueDepth,
 }
 
-impl Queue {
+impl OpenQueue {
     /// A queue whose operations from `next` to `last` have to be read.
-    pub(super) fn new(state: State, next: OperationIndex, time: UnixMicros, last: OperationIndex) -> Self {
+    pub(super) fn new(
+        state: OpenQueueState,
+        next: OperationIndex,
+        time: UnixMicros,
+        last: OperationIndex,
+    ) -> Self {
         Self {
             state,
             next,
@@ -131,11 +136,11 @@ impl Queue {
             failed_worker: None,
             leased_through: OperationIndex(0),
             single_through: OperationIndex(0),
-            gone: None,
+            retained_from: None,
             is_reading: false,
             is_unserved: false,
             is_unchecked: false,
-            size: Size::default(),
+            depth: QueueDepth::default(),
         }
     }
 
@@ -148,26 +153,32 @@ impl Queue {
     pub(super) fn is_finished(&self) -> bool {
         self.is_complete()
             && self.cached.is_empty()
-            && !matches!(self.state, State::Leased { .. } | State::Held { .. })
+            && !matches!(
+                self.state,
+                OpenQueueState::Leased { .. } | OpenQueueState::Held { .. }
+            )
     }
 
     /// Whether its operations are likely to be leased soon, so that it pays to cache them.
     pub(super) fn is_healthy(&self) -> bool {
         self.failures == 0
             && !self.is_unserved
-            && matches!(self.state, State::Ready { .. } | State::Leased { .. })
+            && matches!(
+                self.state,
+                OpenQueueState::Ready { .. } | OpenQueueState::Leased { .. }
+            )
     }
 
     pub(super) fn is_leased(&self) -> bool {
-        matches!(self.state, State::Leased { .. })
+        matches!(self.state, OpenQueueState::Leased { .. })
     }
 
-    pub(super) fn running_lease(&self) -> Option<&Lease> {
+    pub(super) fn running_lease(&self) -> Option<&QueueLease> {
         self.lease.as_ref().filter(|_| self.is_leased())
     }
 
     /// The index by which clients know the queue: its next operation, or the one that its worker still runs after a drop or an update.
-    pub(super) fn shown_index(&self) -> OperationIndex {
+    pub(super) fn reported_index(&self) -> OperationIndex {
         let emptied_at = self.running_lease().and_then(|lease| lease.emptied_at);
         emptied_at.unwrap_or(self.next)
     }
@@ -178,11 +189,11 @@ impl Queue {
 
     /// Whether an attempt of its next operation has failed.
     pub(super) fn has_failed(&self) -> bool {
-        self.failures > 0 || self.state == State::Parked
+        self.failures > 0 || self.state == OpenQueueState::Parked
     }
 
     /// Caches the first operation of the queue after `read_through`.
-    pub(super) fn push(&mut self, cached: Cached) {
+    pub(super) fn push(&mut self, cached: CachedOperation) {
         assert!(
             cached.index() > self.read_through,
             "the operations of a queue ascend"
@@ -193,30 +204,35 @@ impl Queue {
         self.find_next();
     }
 
-    fn pop(&mut self) -> Option<Cached> {
+    fn pop(&mut self) -> Option<CachedOperation> {
         self.cached
             .pop_front()
             .inspect(|cached| self.cached_bytes -= cached.weight)
     }
 
     /// Leases the first `count` cached operations, and no longer keeps their data.
-    pub(super) fn lease(&mut self, now: MonotonicTime, terms: Terms, count: usize) -> Vec<LoggedOperation> {
+    pub(super) fn lease(
+        &mut self,
+        now: MonotonicTime,
+        terms: LeaseGrant,
+        count: usize,
+    ) -> Vec<LoggedOperation> {
         assert!(
-            matches!(self.state, State::Ready { .. }),
+            matches!(self.state, OpenQueueState::Ready { .. }),
             "a queue has one lease at a time"
         );
         let operations = self
             .cached
             .iter()
             .take(count)
-            .map(Cached::index_and_time)
+            .map(CachedOperation::index_and_time)
             .collect();
-        let indexes = self.cached.iter().take(count).map(Cached::index);
+        let indexes = self.cached.iter().take(count).map(CachedOperation::index);
         self.leased_through = indexes.fold(self.leased_through, Ord::max);
-        self.state = State::Leased {
+        self.state = OpenQueueState::Leased {
             until: now + terms.timeout,
         };
-        self.lease = Some(Lease::new(now, terms, operations));
+        self.lease = Some(QueueLease::new(now, terms, operations));
         self.is_unchecked = false;
         (0..count).filter_map(|_| Some(self.pop()?.operation)).collect()
     }
@@ -232,7 +248,7 @@ impl Queue {
             lease.is_blamed = false;
             lease.progress_at = now;
         }
-        self.size.count = self.size.count.saturating_sub_unsigned(count as u64);
+        self.depth.count = self.depth.count.saturating_sub_unsigned(count as u64);
         if let Some((last, _)) = last {
             self.skip_through(last);
         }
@@ -246,7 +262,7 @@ impl Queue {
             self.pop();
         }
         self.read_through = self.read_through.max(last);
-        self.gone = None;
+        self.retained_from = None;
         self.clear_failures();
         self.find_next();
     }
@@ -266,7 +282,7 @@ impl Queue {
             .lease
             .as_ref()
             .and_then(|lease| lease.operations.front().copied());
-        match leased.or_else(|| self.cached.front().map(Cached::index_and_time)) {
+        match leased.or_else(|| self.cached.front().map(CachedOperation::index_and_time)) {
             Some((index, time)) => {
                 self.next = index;
                 self.time = time;
@@ -280,7 +296,10 @@ impl Queue {
     /// The number of its operations that are not done, if all of them are leased or cached.
     pub(super) fn count(&self) -> Option<usize> {
         // The operations of the lease may be cached again.
-        let first_cached = self.cached.front().map_or(OperationIndex::MAX, Cached::index);
+        let first_cached = self
+            .cached
+            .front()
+            .map_or(OperationIndex::MAX, CachedOperation::index);
         let leased = self.lease.as_ref().map_or(0, |lease| {
             lease
                 .operations
@@ -305,7 +324,7 @@ impl Queue {
         let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
         self.single_through = self.single_through.max(last);
         self.failures = self.failures.saturating_add(1);
-        self.failed_worker = Some(lease.terms.worker.clone());
+        self.failed_worker = Some(lease.grant.worker.clone());
         lease.has_failed = true;
         true
     }

@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::queue::{Queue, State};
+use super::queue::{OpenQueue, OpenQueueState};
 use crate::stored::ROW_BYTES;
 use crate::worker_name::WorkerName;
 
 /// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
 const ROWS_BYTES_MAX: usize = 512 << 10;
 
-/// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`State`] of its queues.
+/// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`OpenQueueState`] of its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum List {
+pub(super) enum QueueListKind {
     /// The queue can be leased for a first attempt.
-    First,
+    FirstAttempt,
     /// The queue can be leased again after a failure.
     Retry,
-    /// Like `Retry`, for a suspect.
+    /// Like `RetryRequestBody`, for a suspect.
     Suspect,
     /// The queue is ready for a first attempt, but its next operation has to be read.
     Unread,
@@ -28,84 +28,90 @@ pub(super) enum List {
     /// The queue is ready, but the last read found that no member keeps its next operation.
     Gone,
     /// The queue is leased for a first attempt.
-    LeasedFirst,
+    LeasedFirstAttempt,
     /// The queue is leased for a retry.
     LeasedRetry,
-    /// The queue is in [`State::Waiting`].
+    /// The queue is in [`OpenQueueState::Waiting`].
     Waiting,
-    /// The queue is in [`State::Scheduled`].
+    /// The queue is in [`OpenQueueState::Scheduled`].
     Scheduled,
-    /// The queue is in [`State::Held`]. This variant has to be the last, because it determines the number of lists.
+    /// The queue is in [`OpenQueueState::Held`]. This variant has to be the last, because it determines the number of lists.
     Held,
 }
 
-/// The facts about a queue that [`Queues`] keeps in its lists and totals. An edit compares them before and after.
+/// The facts about a queue that [`OpenQueueTable`] keeps in its lists and totals. An edit compares them before and after.
 #[derive(Debug, Clone, Default)]
-struct Summary {
+struct QueueSummary {
     /// Its list, and its key in that list.
-    listed: Option<(List, u64)>,
+    listed: Option<(QueueListKind, u64)>,
     lease: Option<u64>,
     /// The worker of its running lease, and what that lease adds to the worker's load.
-    holder: Option<(WorkerName, Load)>,
+    holder: Option<(WorkerName, WorkerLoad)>,
     cached_bytes: usize,
 }
 
 /// The running leases of one worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Load {
+pub(super) struct WorkerLoad {
     pub(super) leases: usize,
     /// The number of those whose queues are suspects.
     pub(super) suspects: usize,
 }
 
-impl Summary {
-    fn of(queue: &Queue) -> Self {
+impl QueueSummary {
+    fn of(queue: &OpenQueue) -> Self {
         let has_failed = queue.failures > 0;
         let listed = match (queue.state, has_failed) {
-            (State::Ready { .. }, _) if queue.is_unserved => None,
-            (State::Ready { turn }, _) if queue.gone.is_some() => {
-                (!queue.is_reading).then_some((List::Gone, turn))
+            (OpenQueueState::Ready { .. }, _) if queue.is_unserved => None,
+            (OpenQueueState::Ready { turn }, _) if queue.retained_from.is_some() => {
+                (!queue.is_reading).then_some((QueueListKind::Gone, turn))
             }
-            (State::Ready { turn }, _) if queue.cached.is_empty() && queue.is_reading => {
-                Some((List::Reading, turn))
+            (OpenQueueState::Ready { turn }, _) if queue.cached.is_empty() && queue.is_reading => {
+                Some((QueueListKind::Reading, turn))
             }
-            (State::Ready { turn }, false) if queue.cached.is_empty() => Some((List::Unread, turn)),
-            (State::Ready { turn }, true) if queue.cached.is_empty() => Some((List::UnreadRetry, turn)),
-            (State::Ready { turn }, false) => Some((List::First, turn)),
-            (State::Ready { turn }, true) if queue.is_suspect() => Some((List::Suspect, turn)),
-            (State::Ready { turn }, true) => Some((List::Retry, turn)),
-            (State::Leased { until }, false) => Some((List::LeasedFirst, until.0)),
-            (State::Leased { until }, true) => Some((List::LeasedRetry, until.0)),
-            (State::Waiting { until }, _) => Some((List::Waiting, until.0)),
-            (State::Scheduled { time }, _) => Some((List::Scheduled, time.0)),
-            (State::Held { command }, _) => Some((List::Held, command)),
-            (State::Parked, _) => None,
+            (OpenQueueState::Ready { turn }, false) if queue.cached.is_empty() => {
+                Some((QueueListKind::Unread, turn))
+            }
+            (OpenQueueState::Ready { turn }, true) if queue.cached.is_empty() => {
+                Some((QueueListKind::UnreadRetry, turn))
+            }
+            (OpenQueueState::Ready { turn }, false) => Some((QueueListKind::FirstAttempt, turn)),
+            (OpenQueueState::Ready { turn }, true) if queue.is_suspect() => {
+                Some((QueueListKind::Suspect, turn))
+            }
+            (OpenQueueState::Ready { turn }, true) => Some((QueueListKind::Retry, turn)),
+            (OpenQueueState::Leased { until }, false) => Some((QueueListKind::LeasedFirstAttempt, until.0)),
+            (OpenQueueState::Leased { until }, true) => Some((QueueListKind::LeasedRetry, until.0)),
+            (OpenQueueState::Waiting { until }, _) => Some((QueueListKind::Waiting, until.0)),
+            (OpenQueueState::Scheduled { time }, _) => Some((QueueListKind::Scheduled, time.0)),
+            (OpenQueueState::Held { command }, _) => Some((QueueListKind::Held, command)),
+            (OpenQueueState::Parked, _) => None,
         };
-        let load = Load {
+        let load = WorkerLoad {
             leases: 1,
             suspects: queue.is_suspect().into(),
         };
         Self {
             listed,
-            lease: queue.lease.as_ref().map(|lease| lease.terms.number),
+            lease: queue.lease.as_ref().map(|lease| lease.grant.number),
             holder: queue
                 .running_lease()
-                .map(|lease| (lease.terms.worker.clone(), load)),
+                .map(|lease| (lease.grant.worker.clone(), load)),
             cached_bytes: queue.cached_bytes,
         }
     }
 }
 
-/// The open queues of a consumer. A queue changes only through [`Queues::edit`], which updates the lists and totals.
+/// The open queues of a consumer. A queue changes only through [`OpenQueueTable::edit`], which updates the lists and totals.
 #[derive(Debug, Default)]
-pub(super) struct Queues {
+pub(super) struct OpenQueueTable {
     /// If the order is `log`, the only queue has the empty string as its subject, whatever subjects its operations have.
-    by_subject: BTreeMap<Arc<str>, Queue>,
-    lists: [BTreeSet<(u64, Arc<str>)>; List::Held as usize + 1],
+    by_subject: BTreeMap<Arc<str>, OpenQueue>,
+    lists: [BTreeSet<(u64, Arc<str>)>; QueueListKind::Held as usize + 1],
     /// The subject of each lease's queue, by the number of the lease.
     by_lease: BTreeMap<u64, Arc<str>>,
     /// Has only workers with running leases.
-    loads: BTreeMap<WorkerName, Load>,
+    loads: BTreeMap<WorkerName, WorkerLoad>,
     /// The size of the queues in a checkpoint, without their errors and waits.
     rows_bytes: usize,
     cached_bytes: usize,
@@ -114,28 +120,28 @@ pub(super) struct Queues {
     pub(super) is_edited: bool,
 }
 
-impl Queues {
-    pub(super) fn all(&self) -> &BTreeMap<Arc<str>, Queue> {
+impl OpenQueueTable {
+    pub(super) fn all(&self) -> &BTreeMap<Arc<str>, OpenQueue> {
         &self.by_subject
     }
 
-    pub(super) fn list(&self, list: List) -> &BTreeSet<(u64, Arc<str>)> {
+    pub(super) fn list(&self, list: QueueListKind) -> &BTreeSet<(u64, Arc<str>)> {
         &self.lists[list as usize]
     }
 
     /// The number of queues in these lists.
-    pub(super) fn count(&self, lists: &[List]) -> usize {
+    pub(super) fn count(&self, lists: &[QueueListKind]) -> usize {
         lists.iter().map(|list| self.list(*list).len()).sum()
     }
 
     /// The first queue of a list, if its turn, time or command is at most `key`.
-    pub(super) fn due(&self, list: List, key: u64) -> Option<Arc<str>> {
+    pub(super) fn due(&self, list: QueueListKind, key: u64) -> Option<Arc<str>> {
         let (_, subject) = self.list(list).first().filter(|(first, _)| *first <= key)?;
         Some(Arc::clone(subject))
     }
 
     /// The subjects of the queues that meet a condition.
-    pub(super) fn select(&self, condition: impl Fn(&str, &Queue) -> bool) -> Vec<Arc<str>> {
+    pub(super) fn select(&self, condition: impl Fn(&str, &OpenQueue) -> bool) -> Vec<Arc<str>> {
         let selected = self
             .by_subject
             .iter()
@@ -148,7 +154,7 @@ impl Queues {
         self.by_lease.get(&number).cloned()
     }
 
-    pub(super) fn load_of(&self, worker: &WorkerName) -> Load {
+    pub(super) fn load_of(&self, worker: &WorkerName) -> WorkerLoad {
         self.loads.get(worker).copied().unwrap_or_default()
     }
 
@@ -162,9 +168,9 @@ impl Queues {
     }
 
     /// Returns the state for a queue that becomes ready now. Its turn is after those of all others.
-    pub(super) fn next_turn(&mut self) -> State {
+    pub(super) fn next_turn(&mut self) -> OpenQueueState {
         self.last_turn += 1;
-        State::Ready { turn: self.last_turn }
+        OpenQueueState::Ready { turn: self.last_turn }
     }
 
     pub(super) fn has_room_for(&self, subject: &str, queues_max: usize) -> bool {
@@ -172,9 +178,9 @@ impl Queues {
     }
 
     /// Adds a queue. The next edit closes it if it has nothing left.
-    pub(super) fn open(&mut self, subject: &Arc<str>, queue: Queue) {
+    pub(super) fn open(&mut self, subject: &Arc<str>, queue: OpenQueue) {
         self.rows_bytes += ROW_BYTES + subject.len();
-        self.update(subject, Summary::default(), Summary::of(&queue));
+        self.update(subject, QueueSummary::default(), QueueSummary::of(&queue));
         let replaced = self.by_subject.insert(Arc::clone(subject), queue);
         assert!(replaced.is_none(), "a subject has one queue");
     }
@@ -182,17 +188,21 @@ impl Queues {
     pub(super) fn close(&mut self, subject: &Arc<str>) {
         if let Some(queue) = self.by_subject.remove(subject) {
             self.rows_bytes -= ROW_BYTES + subject.len();
-            self.update(subject, Summary::of(&queue), Summary::default());
+            self.update(subject, QueueSummary::of(&queue), QueueSummary::default());
         }
     }
 
     /// Changes a queue, and closes it if it has nothing left. Returns `None` without calling `change` if the queue is not open.
-    pub(super) fn edit<T>(&mut self, subject: &Arc<str>, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+    pub(super) fn edit<T>(
+        &mut self,
+        subject: &Arc<str>,
+        change: impl FnOnce(&mut OpenQueue) -> T,
+    ) -> Option<T> {
         let queue = self.by_subject.get_mut(subject)?;
-        let before = Summary::of(queue);
+        let before = QueueSummary::of(queue);
         let result = change(queue);
         assert!(queue.next - 1 <= queue.read_through, "what is done was read");
-        let after = Summary::of(queue);
+        let after = QueueSummary::of(queue);
         let is_finished = queue.is_finished();
         self.update(subject, before, after);
         if is_finished {
@@ -201,7 +211,7 @@ impl Queues {
         Some(result)
     }
 
-    fn update(&mut self, subject: &Arc<str>, before: Summary, after: Summary) {
+    fn update(&mut self, subject: &Arc<str>, before: QueueSummary, after: QueueSummary) {
         self.is_edited = true;
         self.cached_bytes = self.cached_bytes + after.cached_bytes - before.cached_bytes;
         if before.listed != after.listed {
@@ -224,7 +234,11 @@ impl Queues {
         }
     }
 
-    fn update_loads(&mut self, ended: Option<(WorkerName, Load)>, begun: Option<(WorkerName, Load)>) {
+    fn update_loads(
+        &mut self,
+        ended: Option<(WorkerName, WorkerLoad)>,
+        begun: Option<(WorkerName, WorkerLoad)>,
+    ) {
         if let Some((worker, ended)) = ended
             && let Some(load) = self.loads.get_mut(&worker)
         {

@@ -19,12 +19,12 @@ use super::budget::{
     ONE_QUEUE_DIVISOR, PASSED_DIVISOR, READ_BYTES_MAX, REFILL_ALL_DIVISOR, RETRIES_DIVISOR, SCAN_DIVISOR,
     SCHEDULED_BYTES,
 };
-use super::queue::{Cached, Queue, State};
-use super::queues::List;
-use crate::effect::Effect;
-use crate::read::{Found, Purpose, Read, weight};
-use crate::settings::Order;
-use crate::{AT_ONCE, Context};
+use super::queue::{CachedOperation, OpenQueue, OpenQueueState};
+use super::queues::QueueListKind;
+use crate::effect::ConsumerEffect;
+use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, weight};
+use crate::settings::DeliveryOrder;
+use crate::{AT_ONCE, ConsumerContext};
 
 /// An inactive consumer waits this long after a scan that has found matches. Any consumer waits this long before it looks again for
 /// operations that are gone.
@@ -46,7 +46,7 @@ pub(super) const ONE_OPERATION_BYTES: usize = 1;
 
 /// Where a match is kept when the position passes it.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Keep {
+pub(super) enum MatchPlacement {
     /// Its queue caches it, unless the queue lacks earlier operations.
     InCache,
     /// A refill has to read it again.
@@ -55,7 +55,7 @@ pub(super) enum Keep {
 
 /// How the position treats a match that its queue would cache if the caches were not full.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum WhenFull {
+pub(super) enum CacheFullPolicy {
     /// The position waits for room, which saves reading the match again.
     Wait,
     /// The position passes the match without caching it, because a pull needs a queue that comes after it.
@@ -64,17 +64,17 @@ pub(super) enum WhenFull {
 
 /// Operations after the position that no member keeps.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Gap {
+pub(super) struct RetentionGap {
     /// The members keep the operations from this index on.
-    pub(super) first_kept: OperationIndex,
+    pub(super) first_retained: OperationIndex,
     /// The next scan looks for the missing operations at this time.
-    look_again: MonotonicTime,
+    retry_at: MonotonicTime,
 }
 
 /// The reads in progress, and when the next may begin.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
-    scan: Option<Read>,
+pub(super) struct ConsumerReadState {
+    scan: Option<ConsumerReadRequest>,
     /// A pull, a status or a checkpoint needs to know the matches up to and including this committed index. A scan whose first index is
     /// above it has no end, and waits for a match.
     pub(super) wanted_through: OperationIndex,
@@ -83,7 +83,7 @@ pub(super) struct Reads {
     /// After a failed read, no scan or refill begins before this time.
     failed_until: MonotonicTime,
     /// Set if the last scan found that its operations are gone.
-    pub(super) gap: Option<Gap>,
+    pub(super) gap: Option<RetentionGap>,
     /// The first index of the last read that has met a damaged chunk, and when that was.
     damage: Option<(OperationIndex, MonotonicTime)>,
     /// The number of refills of single queues that are in progress.
@@ -96,9 +96,9 @@ pub(super) struct Reads {
     pub(super) budget: usize,
 }
 
-impl Reads {
+impl ConsumerReadState {
     /// Forgets the reads in progress, whose generation has ended.
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn abandon(&mut self) {
         *self = Self {
             wanted_through: self.wanted_through,
             budget: self.budget,
@@ -106,26 +106,33 @@ impl Reads {
         };
     }
 
-    fn note_damage(&mut self, now: MonotonicTime, read: &Read, found: &Found) {
+    fn note_damage(&mut self, now: MonotonicTime, read: &ConsumerReadRequest, found: &ConsumerReadResult) {
         match (&read.purpose, found) {
-            // A count holds up no operation, and queues are refilled singly after a refill of all has failed.
-            (Purpose::Count(_) | Purpose::CountDue(..) | Purpose::RefillAll, _) => {}
-            (_, Found::Damaged) => self.damage = Some((read.from, now)),
-            (_, Found::Operations { .. }) => _ = self.damage.take_if(|(from, _)| *from == read.from),
+            // A count blocks no operation, and queues are refilled singly after a refill of all has failed.
+            (
+                ConsumerReadPurpose::Count(_)
+                | ConsumerReadPurpose::CountDue(..)
+                | ConsumerReadPurpose::RefillAll,
+                _,
+            ) => {}
+            (_, ConsumerReadResult::Damaged) => self.damage = Some((read.from, now)),
+            (_, ConsumerReadResult::Operations { .. }) => {
+                _ = self.damage.take_if(|(from, _)| *from == read.from)
+            }
             _ => {}
         }
     }
 
     /// Whether the consumer waits at a damaged chunk. A read that is still needed is repeated well within [`IDLE_INTERVAL`].
-    pub(super) fn meets_damage(&self, now: MonotonicTime) -> bool {
+    pub(super) fn is_blocked_by_damage(&self, now: MonotonicTime) -> bool {
         self.damage.is_some_and(|(_, met)| now < met + IDLE_INTERVAL)
     }
 
     /// The times at which a read may become possible.
-    pub(super) fn times(&self) -> impl Iterator<Item = MonotonicTime> {
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = MonotonicTime> {
         [self.idle_until, self.failed_until]
             .into_iter()
-            .chain(self.gap.map(|gap| gap.look_again))
+            .chain(self.gap.map(|gap| gap.retry_at))
     }
 
     /// Whether a scan is in progress that ends without waiting for a match.
@@ -136,9 +143,9 @@ impl Reads {
 
 impl Consumer {
     /// Moves the position past the next matches for as long as their queues are open.
-    pub(super) fn pass_open_queues(&mut self, budget: usize, when_full: WhenFull) {
+    pub(super) fn pass_open_queues(&mut self, budget: usize, when_full: CacheFullPolicy) {
         while let Some(queue) = self
-            .ahead
+            .read_ahead
             .first()
             .and_then(|first| self.queues.all().get(&first.queue))
         {
@@ -146,15 +153,19 @@ impl Consumer {
             let is_long = queue.cached_bytes >= budget / ONE_QUEUE_DIVISOR;
             let is_full = self.queues.cached_bytes() >= budget / PASSED_DIVISOR;
             let waits = match self.settings.order {
-                Order::Subject => is_full && !is_long && matches!(when_full, WhenFull::Wait),
+                DeliveryOrder::Subject => is_full && !is_long && matches!(when_full, CacheFullPolicy::Wait),
                 // There is no other queue to find after the match.
-                Order::Log => is_long,
+                DeliveryOrder::Log => is_long,
             };
             if would_cache && waits {
                 return;
             }
             let caches = would_cache && !is_long && !is_full;
-            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
+            self.pass(if caches {
+                MatchPlacement::InCache
+            } else {
+                MatchPlacement::OnlyInLog
+            });
         }
     }
 
@@ -162,24 +173,30 @@ impl Consumer {
     /// caches full for long, and the subjects after that match would starve.
     pub(super) fn pass_one(&mut self, budget: usize) {
         let first = self
-            .ahead
+            .read_ahead
             .first()
-            .filter(|_| self.settings.order == Order::Subject);
+            .filter(|_| self.settings.order == DeliveryOrder::Subject);
         if let Some(queue) = first.and_then(|first| self.queues.all().get(&first.queue)) {
             let has_room =
                 queue.cached_bytes < budget / ONE_QUEUE_DIVISOR && self.queues.cached_bytes() < budget;
             let caches = queue.is_healthy() && has_room;
-            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
+            self.pass(if caches {
+                MatchPlacement::InCache
+            } else {
+                MatchPlacement::OnlyInLog
+            });
         }
     }
 
     /// Moves the position past the next match, and opens its queue if necessary.
-    pub(super) fn pass(&mut self, keep: Keep) {
-        let Some(first) = self.ahead.pop() else { return };
+    pub(super) fn pass(&mut self, keep: MatchPlacement) {
+        let Some(first) = self.read_ahead.pop() else {
+            return;
+        };
         let subject = Arc::clone(&first.queue);
         let index = first.index();
         if !self.queues.all().contains_key(&subject) {
-            let mut queue = Queue::new(
+            let mut queue = OpenQueue::new(
                 self.queues.next_turn(),
                 index,
                 UnixMicros(first.operation.time_micros),
@@ -188,12 +205,12 @@ impl Consumer {
             queue.is_unserved = self.is_unserved(&subject);
             self.queues.open(&subject, queue);
         }
-        self.unstored.has_passed_match = true;
+        self.dirty.has_passed_match = true;
         self.queues.edit(&subject, |queue| {
             if queue.is_complete() {
                 match keep {
-                    Keep::InCache if !queue.is_unserved => queue.push(first),
-                    Keep::InCache | Keep::OnlyInLog => {
+                    MatchPlacement::InCache if !queue.is_unserved => queue.push(first),
+                    MatchPlacement::InCache | MatchPlacement::OnlyInLog => {
                         // The queue has no unread operation before this one, so its refill can begin here.
                         queue.read_through = index - 1;
                         queue.find_next();
@@ -201,27 +218,29 @@ impl Consumer {
                 }
             }
             queue.last = index;
-            queue.size.count += 1;
+            queue.depth.count += 1;
         });
     }
 
     /// Whether a ready queue waits for a refill of its next operation, which need not have begun. Queues whose next operation is gone do
     /// not count.
     pub(super) fn is_refilling(&self) -> bool {
-        self.queues
-            .count(&[List::Unread, List::UnreadRetry, List::Reading])
-            > 0
+        self.queues.count(&[
+            QueueListKind::Unread,
+            QueueListKind::UnreadRetry,
+            QueueListKind::Reading,
+        ]) > 0
     }
 
     /// With the order `log`: the only queue, if a read has to tell whether the operation at which it has failed still matches.
-    pub(super) fn queue_to_check(&self) -> Option<&Queue> {
+    pub(super) fn queue_to_check(&self) -> Option<&OpenQueue> {
         let queue = self.queues.all().get("")?;
         let has_operation = queue.next <= queue.last;
         (queue.is_unchecked && queue.has_failed() && !queue.is_leased() && has_operation).then_some(queue)
     }
 
     /// Begins the reads that are needed.
-    pub(super) fn begin_reads(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
+    pub(super) fn begin_reads(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
         self.reads.budget = budget;
         if now < self.reads.failed_until {
             return;
@@ -231,23 +250,23 @@ impl Consumer {
         while self.is_active()
             && let Some(read) = self.next_refill(budget)
         {
-            context.effects.push(Effect::Read(read));
+            context.effects.push(ConsumerEffect::Read(read));
         }
     }
 
     /// Begins a scan if more matches are wanted, and no suitable scan is in progress.
-    fn scan(&mut self, now: MonotonicTime, budget: usize, context: &mut Context) {
-        if self.ahead.first_scheduled().is_some() {
+    fn scan(&mut self, now: MonotonicTime, budget: usize, context: &mut ConsumerContext) {
+        if self.read_ahead.first_scheduled().is_some() {
             return;
         }
         let is_active = self.is_active();
         let is_wanted = if is_active {
-            self.ahead.bytes <= self.look_ahead(budget)
+            self.read_ahead.bytes <= self.look_ahead(budget)
         } else {
-            self.ahead.first().is_none() && now >= self.reads.idle_until
+            self.read_ahead.first().is_none() && now >= self.reads.idle_until
         };
         let bytes = if is_active {
-            let bytes_max = if self.ahead.is_at_schedule {
+            let bytes_max = if self.read_ahead.last_scan_hit_scheduled {
                 SCHEDULED_BYTES
             } else {
                 READ_BYTES_MAX
@@ -256,7 +275,7 @@ impl Consumer {
         } else {
             IDLE_SCAN_BYTES
         };
-        let from = self.ahead.scanned + 1;
+        let from = self.read_ahead.scanned + 1;
         let to = Some(self.reads.wanted_through).filter(|wanted| *wanted >= from);
         // A scan with an end is never replaced. A scan that waits for a match is replaced if one with an end is needed, or one with
         // another start or size. The size changes when workers come or go.
@@ -265,16 +284,22 @@ impl Consumer {
         let is_new = scan.is_none_or(|scan| {
             scan.to.is_none() && (to.is_some() || scan.from != from || !sizes.contains(&scan.bytes_max))
         });
-        if is_wanted && is_new && self.reads.gap.is_none_or(|gap| now >= gap.look_again) {
-            let read = self.read_of(Purpose::Scan, self.settings.selection(), from, to, bytes);
+        if is_wanted && is_new && self.reads.gap.is_none_or(|gap| now >= gap.retry_at) {
+            let read = self.read_of(
+                ConsumerReadPurpose::Scan,
+                self.settings.selection(),
+                from,
+                to,
+                bytes,
+            );
             self.reads.scan = Some(read.clone());
-            context.effects.push(Effect::Read(read));
+            context.effects.push(ConsumerEffect::Read(read));
         }
     }
 
     /// Returns the next refill, if one may begin, and counts it as in progress. If many queues lack operations, they usually lack them in
     /// the same part of the log, so one read for all of them is tried first.
-    fn next_refill(&mut self, budget: usize) -> Option<Read> {
+    fn next_refill(&mut self, budget: usize) -> Option<ConsumerReadRequest> {
         if self.reads.is_refilling_all || self.reads.refills >= REFILLS_MAX {
             return None;
         }
@@ -285,25 +310,28 @@ impl Consumer {
         let queues = &self.queues;
         let cached = self.queues.cached_bytes();
         // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the lists `leasable`
-        // is left, besides those that may be barred.
-        let first = |unread, leasable: &[List], share| {
-            let has_room = cached < share || queues.count(leasable) <= self.bars.len();
+        // is left, besides those that may have a worker exclusion.
+        let first = |unread, leasable: &[QueueListKind], share| {
+            let has_room = cached < share || queues.count(leasable) <= self.exclusions.len();
             queues.list(unread).first().filter(|_| has_room)
         };
         let candidates = [
-            first(List::Unread, &[List::First], budget),
+            first(QueueListKind::Unread, &[QueueListKind::FirstAttempt], budget),
             first(
-                List::UnreadRetry,
-                &[List::Retry, List::Suspect],
+                QueueListKind::UnreadRetry,
+                &[QueueListKind::Retry, QueueListKind::Suspect],
                 budget / RETRIES_DIVISOR,
             ),
             // A search for operations that are gone may take long, so it begins only while no other refill is in progress.
-            first(List::Gone, &[List::First], budget).filter(|_| self.reads.refills == 0),
+            first(QueueListKind::Gone, &[QueueListKind::FirstAttempt], budget)
+                .filter(|_| self.reads.refills == 0),
         ];
         let subject = match candidates.into_iter().flatten().min() {
             Some((_, subject)) => Arc::clone(subject),
             // One such read at a time keeps the memory bounded, because the pull takes its result at once.
-            None if self.reads.refills == 0 && queues.count(&[List::Unread, List::UnreadRetry]) > 0 => {
+            None if self.reads.refills == 0
+                && queues.count(&[QueueListKind::Unread, QueueListKind::UnreadRetry]) > 0 =>
+            {
                 self.awaited_queue()?
             }
             None => return None,
@@ -311,15 +339,22 @@ impl Consumer {
         let queue = queues.all().get(&subject)?;
         let from = queue.read_through + 1;
         let last = queue.last;
-        let reads_ahead = queue.is_healthy() && queue.gone.is_none() && cached < budget;
+        let reads_ahead = queue.is_healthy() && queue.retained_from.is_none() && cached < budget;
         // The queues that are about to need the cache share the budget equally.
-        let sharing = queues.count(&[List::First, List::Unread, List::Reading, List::LeasedFirst]);
-        if reads_ahead && queues.list(List::Unread).len() > REFILLS_MAX && self.reads.single_refills_left == 0
+        let sharing = queues.count(&[
+            QueueListKind::FirstAttempt,
+            QueueListKind::Unread,
+            QueueListKind::Reading,
+            QueueListKind::LeasedFirstAttempt,
+        ]);
+        if reads_ahead
+            && queues.list(QueueListKind::Unread).len() > REFILLS_MAX
+            && self.reads.single_refills_left == 0
         {
             self.reads.is_refilling_all = true;
-            let to = Some(self.ahead.position());
+            let to = Some(self.read_ahead.position());
             return Some(self.read_of(
-                Purpose::RefillAll,
+                ConsumerReadPurpose::RefillAll,
                 self.settings.selection(),
                 from,
                 to,
@@ -336,73 +371,108 @@ impl Consumer {
     }
 
     /// Returns the refill of a single queue, and counts it as in progress.
-    fn refill(&mut self, subject: Arc<str>, range: RangeInclusive<OperationIndex>, bytes: usize) -> Read {
+    fn refill(
+        &mut self,
+        subject: Arc<str>,
+        range: RangeInclusive<OperationIndex>,
+        bytes: usize,
+    ) -> ConsumerReadRequest {
         self.reads.refills += 1;
         self.queues.edit(&subject, |queue| queue.is_reading = true);
         let selection = self.settings.selection_of(&subject);
         let (from, to) = range.into_inner();
-        self.read_of(Purpose::Refill(subject), selection, from, Some(to), bytes)
+        self.read_of(
+            ConsumerReadPurpose::Refill(subject),
+            selection,
+            from,
+            Some(to),
+            bytes,
+        )
     }
 
     /// Takes the result of a read. The consumer may have changed since the read began, but the result is still true of its part of the log.
-    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
+    pub(crate) fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
         if read.generation != self.generation {
             return;
         }
         self.deadline = AT_ONCE;
         self.reads.note_damage(now, read, &found);
-        if matches!(found, Found::Damaged | Found::Failed) {
+        if matches!(found, ConsumerReadResult::Damaged | ConsumerReadResult::Failed) {
             self.reads.failed_until = now + FAILURE_WAIT;
         }
-        if let Found::Operations { through, .. } = found {
+        if let ConsumerReadResult::Operations { through, .. } = found {
             assert!(
                 read.from <= through && read.to.is_none_or(|to| through <= to),
                 "a result is within its read"
             );
         }
         match &read.purpose {
-            Purpose::Scan => self.scanned(now, read, found, context),
-            Purpose::Refill(subject) => self.refilled(now, subject, read.from, found),
-            Purpose::RefillAll => self.refilled_all(read.from, found),
-            Purpose::Erasures => self.erasures_read(now, found),
-            Purpose::Count(number) | Purpose::CountDue(number, _) => self.counted(*number, read, &found),
-            Purpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
+            ConsumerReadPurpose::Scan => self.scanned(now, read, found, context),
+            ConsumerReadPurpose::Refill(subject) => self.refilled(now, subject, read.from, found),
+            ConsumerReadPurpose::RefillAll => self.refilled_all(read.from, found),
+            ConsumerReadPurpose::Erasures => self.erasures_read(now, found),
+            ConsumerReadPurpose::Count(number) | ConsumerReadPurpose::CountDue(number, _) => {
+                self.counted(*number, read, &found)
+            }
+            ConsumerReadPurpose::Subject(_) => unreachable!("the epoch passes it to its viewer"),
         }
     }
 
-    fn scanned(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
+    fn scanned(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
         // The result of a scan that was replaced is not needed.
-        if self.reads.scan.take_if(|scan| scan == read).is_none() || read.from != self.ahead.scanned + 1 {
+        if self.reads.scan.take_if(|scan| scan == read).is_none() || read.from != self.read_ahead.scanned + 1
+        {
             return;
         }
         let due_through = self.due_through(context);
         match found {
-            Found::Operations { operations, through } => {
+            ConsumerReadResult::Operations { operations, through } => {
                 if !operations.is_empty() {
                     self.reads.idle_until = now + IDLE_INTERVAL;
                 }
                 self.reads.gap = None;
-                self.ahead
+                self.read_ahead
                     .extend(operations, through, due_through, &self.settings);
             }
-            Found::Gone { first } => {
+            ConsumerReadResult::Gone { first } => {
                 plant!(
                     context.planted,
                     GoneSkipped,
                     return self
-                        .ahead
+                        .read_ahead
                         .extend(Vec::new(), first - 1, due_through, &self.settings)
                 );
-                self.reads.gap = Some(Gap {
-                    first_kept: first,
-                    look_again: now + IDLE_INTERVAL,
+                self.reads.gap = Some(RetentionGap {
+                    first_retained: first,
+                    retry_at: now + IDLE_INTERVAL,
                 });
             }
-            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => {}
+            ConsumerReadResult::Count(_)
+            | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Damaged
+            | ConsumerReadResult::Failed => {}
         }
     }
 
-    fn refilled(&mut self, now: MonotonicTime, subject: &Arc<str>, from: OperationIndex, found: Found) {
+    fn refilled(
+        &mut self,
+        now: MonotonicTime,
+        subject: &Arc<str>,
+        from: OperationIndex,
+        found: ConsumerReadResult,
+    ) {
         self.reads.refills -= 1;
         let ready = self.queues.next_turn();
         self.queues.edit(subject, |queue| {
@@ -411,43 +481,46 @@ impl Consumer {
                 check_next_operation(queue, &found, ready);
             }
             // The result is of no use if the queue has moved on meanwhile.
-            if !matches!(queue.state, State::Ready { .. }) || queue.read_through + 1 != from {
+            if !matches!(queue.state, OpenQueueState::Ready { .. }) || queue.read_through + 1 != from {
                 return;
             }
             match found {
-                Found::Operations { operations, through } => {
-                    queue.gone = None;
+                ConsumerReadResult::Operations { operations, through } => {
+                    queue.retained_from = None;
                     for operation in operations {
                         queue.push(cached(operation, subject));
                     }
                     queue.read_through = through;
                     queue.find_next();
                 }
-                Found::Gone { first } if queue.cached.is_empty() => {
-                    queue.gone = Some(first);
-                    queue.state = State::Waiting {
+                ConsumerReadResult::Gone { first } if queue.cached.is_empty() => {
+                    queue.retained_from = Some(first);
+                    queue.state = OpenQueueState::Waiting {
                         until: now + IDLE_INTERVAL,
                     };
                 }
-                Found::Gone { .. } | Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => {
-                }
+                ConsumerReadResult::Gone { .. }
+                | ConsumerReadResult::Count(_)
+                | ConsumerReadResult::Due { .. }
+                | ConsumerReadResult::Damaged
+                | ConsumerReadResult::Failed => {}
             }
         });
     }
 
     /// Distributes the result of a refill of all queues among the healthy queues whose cached operations it continues.
-    fn refilled_all(&mut self, from: OperationIndex, found: Found) {
+    fn refilled_all(&mut self, from: OperationIndex, found: ConsumerReadResult) {
         self.reads.is_refilling_all = false;
         self.reads.single_refills_left = SINGLE_REFILLS;
-        let Found::Operations { operations, through } = found else {
+        let ConsumerReadResult::Operations { operations, through } = found else {
             return;
         };
         let budget = self.reads.budget;
         let count = operations.len();
         let mut used = 0;
-        let continues = |_: &str, queue: &Queue| {
+        let continues = |_: &str, queue: &OpenQueue| {
             queue.is_healthy()
-                && queue.gone.is_none()
+                && queue.retained_from.is_none()
                 && !queue.is_complete()
                 && queue.read_through + 1 >= from
         };
@@ -483,25 +556,33 @@ impl Consumer {
 
 /// Takes the result of a read that began at the next operation of an unchecked queue. If that operation no longer matches, the queue
 /// forgets its failures.
-fn check_next_operation(queue: &mut Queue, found: &Found, ready: State) {
+fn check_next_operation(queue: &mut OpenQueue, found: &ConsumerReadResult, ready: OpenQueueState) {
     let still_matches = match found {
-        Found::Operations { operations, .. } => operations.first().is_some_and(|it| it.index == queue.next.0),
-        Found::Gone { .. } => true,
-        Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return,
+        ConsumerReadResult::Operations { operations, .. } => {
+            operations.first().is_some_and(|it| it.index == queue.next.0)
+        }
+        ConsumerReadResult::Gone { .. } => true,
+        ConsumerReadResult::Count(_)
+        | ConsumerReadResult::Due { .. }
+        | ConsumerReadResult::Damaged
+        | ConsumerReadResult::Failed => return,
     };
     queue.is_unchecked = false;
     // An expired lease may have other operations that no longer match.
     queue.lease = None;
     if !still_matches {
         queue.clear_failures();
-        if matches!(queue.state, State::Parked | State::Waiting { .. }) {
+        if matches!(
+            queue.state,
+            OpenQueueState::Parked | OpenQueueState::Waiting { .. }
+        ) {
             queue.state = ready;
         }
     }
 }
 
-fn cached(operation: LoggedOperation, queue: &Arc<str>) -> Cached {
-    Cached {
+fn cached(operation: LoggedOperation, queue: &Arc<str>) -> CachedOperation {
+    CachedOperation {
         weight: weight(&operation),
         operation,
         queue: Arc::clone(queue),

@@ -9,10 +9,10 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
-use super::queue::{Queue, State};
-use crate::api::{Refusal, require};
-use crate::settings::Order;
-use crate::{Context, filter};
+use super::queue::{OpenQueue, OpenQueueState};
+use crate::api::{ConsumerRejection, require};
+use crate::settings::DeliveryOrder;
+use crate::{ConsumerContext, filter};
 
 impl Consumer {
     /// Returns the number of queues that have changed, which is 0 or 1.
@@ -21,12 +21,12 @@ impl Consumer {
         now: MonotonicTime,
         command: u64,
         request: &v1::RedeliverRequest,
-        context: &Context,
-    ) -> Result<u32, Refusal> {
+        context: &ConsumerContext,
+    ) -> Result<u32, ConsumerRejection> {
         self.check_redelivery(request)?;
         let subject: Arc<str> = request.subject.as_str().into();
         let from = OperationIndex(request.from_index);
-        let held = State::Held { command };
+        let held = OpenQueueState::Held { command };
         plant!(
             context.planted,
             RedeliveryIgnoresLease,
@@ -36,31 +36,31 @@ impl Consumer {
         );
         match self.queues.all().get(&subject) {
             None if self.queues.has_room_for(&subject, context.limits.queues_max) => {
-                let mut queue = Queue::new(held, from, UnixMicros::default(), self.ahead.position());
+                let mut queue = OpenQueue::new(held, from, UnixMicros::default(), self.read_ahead.position());
                 queue.is_unserved = self.is_unserved(&subject);
                 self.queues.open(&subject, queue);
             }
-            None => return Err(Refusal::TooManyQueues(self.name.to_string())),
+            None => return Err(ConsumerRejection::TooManyQueues(self.name.to_string())),
             Some(queue) if from >= queue.next && !is_in_lease(queue, from) => return Ok(0),
             Some(_) => {
                 self.account_retries(now, context);
-                self.queues.edit(&subject, |queue| go_back(queue, from, held));
+                self.queues.edit(&subject, |queue| rewind_to(queue, from, held));
                 // A running lease may end before the command is committed.
                 self.hold(command);
             }
         }
-        self.tally = None;
-        Ok(self.queues_commanded(now, &[subject]))
+        self.pending_count = None;
+        Ok(self.record_queue_command(now, &[subject]))
     }
 
-    fn check_redelivery(&self, request: &v1::RedeliverRequest) -> Result<(), Refusal> {
+    fn check_redelivery(&self, request: &v1::RedeliverRequest) -> Result<(), ConsumerRejection> {
         let name = &self.name;
         let from = request.from_index;
-        let position = self.ahead.position();
+        let position = self.read_ahead.position();
         filter::check_queue_name(&request.subject)?;
         require(from > 0, "from is the index of an operation, and at least 1")?;
         require(
-            self.settings.order == Order::Subject,
+            self.settings.order == DeliveryOrder::Subject,
             &format!(
                 "consumer {name} has the order log, so one subject cannot come again alone: 'raftctl consumer reset {name} --start {from}' \
                  repeats all of them"
@@ -82,13 +82,13 @@ impl Consumer {
 }
 
 /// Whether a worker could still acknowledge an operation from this index on.
-fn is_in_lease(queue: &Queue, from: OperationIndex) -> bool {
+fn is_in_lease(queue: &OpenQueue, from: OperationIndex) -> bool {
     let last = queue.lease.as_ref().and_then(|lease| lease.operations.back());
     last.is_some_and(|(index, _)| *index >= from)
 }
 
-/// Makes sure that the operations from this index on come after the queue's lease, whatever its worker answers.
-fn go_back(queue: &mut Queue, from: OperationIndex, held: State) {
+/// Makes sure that the operations from this index on come after the queue's lease, however its worker responds.
+fn rewind_to(queue: &mut OpenQueue, from: OperationIndex, held: OpenQueueState) {
     if from <= queue.next {
         queue.empty_lease();
     } else if let Some(lease) = &mut queue.lease {
@@ -97,7 +97,7 @@ fn go_back(queue: &mut Queue, from: OperationIndex, held: State) {
     if from < queue.next {
         queue.next = from;
         queue.time = UnixMicros::default();
-        queue.gone = None;
+        queue.retained_from = None;
         // The failures were those of a later operation.
         queue.clear_failures();
         if !queue.is_leased() {

@@ -7,11 +7,11 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
 use super::Consumer;
-use super::queue::{Queue, State};
-use crate::api::{Refusal, require};
-use crate::settings::{Order, milliseconds};
+use super::queue::{OpenQueue, OpenQueueState};
+use crate::api::{ConsumerRejection, require};
+use crate::settings::{DeliveryOrder, milliseconds};
 use crate::worker_name::WorkerName;
-use crate::{AT_ONCE, Context};
+use crate::{AT_ONCE, ConsumerContext};
 
 const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;
@@ -19,7 +19,7 @@ const LISTED_MAX: usize = 10_000;
 const LIST_BYTES_MAX: usize = 2 << 20;
 
 /// Checks a request for queues.
-pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Refusal> {
+pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), ConsumerRejection> {
     require(
         QueueState::try_from(request.state).is_ok(),
         "state is ready, leased, waiting or parked",
@@ -27,13 +27,15 @@ pub(crate) fn check_listing(request: &v1::ListQueuesRequest) -> Result<(), Refus
     require(request.limit as usize <= LISTED_MAX, "limit is at most 10,000")
 }
 
-pub(super) fn state_of(queue: &Queue) -> QueueState {
+pub(super) fn state_of(queue: &OpenQueue) -> QueueState {
     match queue.state {
-        State::Leased { .. } => QueueState::Leased,
-        State::Parked => QueueState::Parked,
-        State::Waiting { .. } | State::Scheduled { .. } => QueueState::Waiting,
-        State::Ready { .. } | State::Held { .. } if queue.gone.is_some() => QueueState::Waiting,
-        State::Ready { .. } | State::Held { .. } => QueueState::Ready,
+        OpenQueueState::Leased { .. } => QueueState::Leased,
+        OpenQueueState::Parked => QueueState::Parked,
+        OpenQueueState::Waiting { .. } | OpenQueueState::Scheduled { .. } => QueueState::Waiting,
+        OpenQueueState::Ready { .. } | OpenQueueState::Held { .. } if queue.retained_from.is_some() => {
+            QueueState::Waiting
+        }
+        OpenQueueState::Ready { .. } | OpenQueueState::Held { .. } => QueueState::Ready,
     }
 }
 
@@ -44,15 +46,16 @@ impl Consumer {
         self.reads.idle_until = AT_ONCE;
         self.deadline = AT_ONCE;
         self.forget_idle_scan();
-        self.want_tally(commit);
+        self.request_pending_count(commit);
     }
 
     /// Whether waiting would not improve the status.
-    pub(crate) fn is_status_ready(&self, commit: OperationIndex, context: &Context) -> bool {
-        let is_scanned =
-            self.ahead.scanned >= commit || self.ahead.first().is_some() || !self.reads.is_scanning();
+    pub(crate) fn is_status_ready(&self, commit: OperationIndex, context: &ConsumerContext) -> bool {
+        let is_scanned = self.read_ahead.scanned >= commit
+            || self.read_ahead.first().is_some()
+            || !self.reads.is_scanning();
         let awaits_queues = self.is_refilling() || self.queue_to_check().is_some();
-        is_scanned && self.is_tally_ready(commit, context) && !(self.is_active() && awaits_queues)
+        is_scanned && self.is_pending_count_ready(commit, context) && !(self.is_active() && awaits_queues)
     }
 
     /// The number of pending operations that are not in parked queues. The matches after the position count even if their queues are
@@ -65,21 +68,24 @@ impl Consumer {
             .queues
             .all()
             .values()
-            .filter(|queue| queue.state == State::Parked);
+            .filter(|queue| queue.state == OpenQueueState::Parked);
         match self.settings.order {
-            Order::Subject => pending.saturating_sub_signed(parked.map(|queue| queue.size.count).sum()),
-            Order::Log if parked.next().is_some() => 0,
-            Order::Log => pending,
+            DeliveryOrder::Subject => {
+                pending.saturating_sub_signed(parked.map(|queue| queue.depth.count).sum())
+            }
+            DeliveryOrder::Log if parked.next().is_some() => 0,
+            DeliveryOrder::Log => pending,
         }
     }
 
-    /// Whether a queue that is not parked has failed, has a worker that is held up, or waits for a hung worker.
-    fn is_failing(&self, subject: &str, queue: &Queue) -> bool {
-        let waits_for_worker = !queue.is_leased() && self.bars.worker_of(subject).is_some();
-        queue.state != State::Parked && (queue.failures > 0 || !queue.error.is_empty() || waits_for_worker)
+    /// Whether a queue that is not parked has failed, has a blocked worker, or waits for a hung worker.
+    fn is_failing(&self, subject: &str, queue: &OpenQueue) -> bool {
+        let waits_for_worker = !queue.is_leased() && self.exclusions.worker_of(subject).is_some();
+        queue.state != OpenQueueState::Parked
+            && (queue.failures > 0 || !queue.error.is_empty() || waits_for_worker)
     }
 
-    fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &Queue)> {
+    fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &OpenQueue)> {
         let queues = self.queues.all().iter();
         queues.filter(|(subject, queue)| self.is_failing(subject, queue))
     }
@@ -88,7 +94,7 @@ impl Consumer {
         let oldest_failing = self.failing_queues().min_by_key(|(_, queue)| queue.next);
         let leased = self.queues.all().iter().filter(|(_, queue)| queue.is_leased());
         let longest_leased =
-            leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.terms.since));
+            leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.grant.since));
         v1::ConsumerCauses {
             oldest_failing: oldest_failing.map(|(subject, queue)| self.describe_queue(subject, queue)),
             longest_leased: longest_leased.map(|(subject, queue)| self.describe_queue(subject, queue)),
@@ -96,16 +102,16 @@ impl Consumer {
         }
     }
 
-    fn describe_queue(&self, subject: &str, queue: &Queue) -> v1::Queue {
-        let terms = queue.running_lease().map(|lease| &lease.terms);
-        let waits_for = self.bars.worker_of(subject).filter(|_| !queue.is_leased());
+    fn describe_queue(&self, subject: &str, queue: &OpenQueue) -> v1::Queue {
+        let terms = queue.running_lease().map(|lease| &lease.grant);
+        let waits_for = self.exclusions.worker_of(subject).filter(|_| !queue.is_leased());
         v1::Queue {
             subject: subject.to_owned(),
-            index: queue.shown_index().0,
+            index: queue.reported_index().0,
             state: state_of(queue).into(),
             attempts: queue.failures,
             error: queue.error.clone(),
-            out_of_range: queue.gone.is_some(),
+            out_of_range: queue.retained_from.is_some(),
             worker: terms.map_or("", |terms| terms.worker.as_str()).to_owned(),
             leased_since_micros: terms.map_or(0, |terms| terms.since.0),
             waits_for: waits_for.map_or("", WorkerName::as_str).to_owned(),
@@ -114,7 +120,10 @@ impl Consumer {
     }
 
     /// The index and the time of the oldest operation in the open queues that meet a condition.
-    fn oldest_in_queues(&self, condition: impl Fn(&Queue) -> bool) -> Option<(OperationIndex, UnixMicros)> {
+    fn oldest_in_queues(
+        &self,
+        condition: impl Fn(&OpenQueue) -> bool,
+    ) -> Option<(OperationIndex, UnixMicros)> {
         let queues = self
             .queues
             .all()
@@ -123,13 +132,13 @@ impl Consumer {
         queues.map(|queue| (queue.next, queue.time)).min()
     }
 
-    fn oldest_pending(&self, context: &Context) -> Option<(OperationIndex, UnixMicros)> {
+    fn oldest_pending(&self, context: &ConsumerContext) -> Option<(OperationIndex, UnixMicros)> {
         let in_queues = self.oldest_in_queues(|queue| !self.is_scheduled(queue, context));
-        let ahead = self.ahead.first().map(|first| (first.index(), first.time()));
+        let ahead = self.read_ahead.first().map(|first| (first.index(), first.time()));
         // The time of an operation that is gone is unknown, which the status shows as 0.
         let gone = self
             .out_of_range()
-            .map(|_| (self.ahead.position() + 1, UnixMicros(0)));
+            .map(|_| (self.read_ahead.position() + 1, UnixMicros(0)));
         in_queues.or(ahead).or(gone)
     }
 
@@ -138,18 +147,18 @@ impl Consumer {
         &self,
         now: MonotonicTime,
         commit: OperationIndex,
-        context: &Context,
+        context: &ConsumerContext,
     ) -> v1::Consumer {
         let counts = self.counts(commit, context);
         let mut status = v1::ConsumerStatus {
-            position: self.ahead.position().0,
+            position: self.read_ahead.position().0,
             pending: counts.map(|counts| counts.pending),
             scheduled: counts.map(|counts| counts.scheduled),
             paused: self.settings.is_paused,
-            requested_delay_milliseconds: self.shortening.as_ref().map(|it| milliseconds(it.delay)),
+            requested_delay_milliseconds: self.delay_reduction.as_ref().map(|it| milliseconds(it.delay)),
             last_pull_time_micros: self.last_pull.0,
             waiting_pulls: u32::try_from(self.pulls.len()).unwrap_or(u32::MAX),
-            chunk_damaged: self.reads.meets_damage(now),
+            chunk_damaged: self.reads.is_blocked_by_damage(now),
             served_milliseconds: milliseconds(now - self.served_since),
             ..Default::default()
         };
@@ -165,7 +174,7 @@ impl Consumer {
                 QueueState::Ready | QueueState::Unspecified => status.ready += 1,
             }
         }
-        if let Some(Refusal::OutOfRange { first, .. }) = self.out_of_range() {
+        if let Some(ConsumerRejection::OutOfRange { first, .. }) = self.out_of_range() {
             status.next_kept_index = first.0;
         }
         let is_out_of_range = self.out_of_range().is_some();
@@ -174,13 +183,13 @@ impl Consumer {
             status.oldest_pending_time_micros = self.due_time(time).0;
         }
         let scheduled_in_queues = self.oldest_in_queues(|queue| self.is_scheduled(queue, context));
-        if let Some((index, time)) = scheduled_in_queues.or(self.ahead.first_scheduled()) {
+        if let Some((index, time)) = scheduled_in_queues.or(self.read_ahead.first_scheduled()) {
             status.next_scheduled_index = index.0;
             status.next_due_time_micros = self.due_time(time).0;
         }
-        if is_out_of_range || queues().any(|queue| queue.gone.is_some()) {
+        if is_out_of_range || queues().any(|queue| queue.retained_from.is_some()) {
             status.set_stalled(ConsumerStall::OutOfRange);
-        } else if self.is_table_full(context) && !queues().any(Queue::is_healthy) {
+        } else if self.is_table_full(context) && !queues().any(OpenQueue::is_healthy) {
             status.set_stalled(ConsumerStall::TooManyQueues);
         }
         v1::Consumer {
@@ -194,9 +203,9 @@ impl Consumer {
 
     /// Returns one page of the open queues, in the order of their next operations.
     pub(crate) fn list_queues(&self, request: &v1::ListQueuesRequest) -> v1::ListQueuesResponse {
-        let is_selected = |subject: &str, queue: &Queue| {
+        let is_selected = |subject: &str, queue: &OpenQueue| {
             // A held queue may have nothing left.
-            queue.shown_index().0 > request.after_index
+            queue.reported_index().0 > request.after_index
                 && (queue.next <= queue.last || queue.lease.is_some())
                 && [QueueState::Unspecified, state_of(queue)].contains(&request.state())
                 && (!request.failing || self.is_failing(subject, queue))
@@ -207,7 +216,7 @@ impl Consumer {
             .iter()
             .filter(|(subject, queue)| is_selected(subject, queue))
             .collect();
-        selected.sort_by_key(|(_, queue)| queue.shown_index());
+        selected.sort_by_key(|(_, queue)| queue.reported_index());
         let limit = if request.limit == 0 {
             LISTED_DEFAULT
         } else {
@@ -219,7 +228,7 @@ impl Consumer {
             // Redelivered queues may share an index until they are read, and the next page begins after it.
             let shares_index = queues
                 .last()
-                .is_some_and(|last| last.index == queue.shown_index().0);
+                .is_some_and(|last| last.index == queue.reported_index().0);
             if bytes > LIST_BYTES_MAX || (queues.len() >= limit && !shares_index) {
                 break;
             }

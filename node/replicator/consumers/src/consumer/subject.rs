@@ -1,4 +1,4 @@
-//! Tells how far the consumer is with one subject. Unless its queue is leased or has failed, that takes a search in the log for the
+//! Reports the consumer's progress for one subject. Unless its queue is leased or has failed, that takes a search in the log for the
 //! subject's first operation that is not done.
 
 use std::sync::Arc;
@@ -8,42 +8,47 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::Consumer;
-use super::queue::Queue;
+use super::queue::OpenQueue;
 use super::reading::ONE_OPERATION_BYTES;
 use super::status::state_of;
-use crate::Context;
-use crate::api::CallId;
-use crate::read::{Found, Purpose, Read, Selection};
-use crate::settings::Order;
+use crate::ConsumerContext;
+use crate::api::ConsumerCallId;
+use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection};
+use crate::settings::DeliveryOrder;
 use crate::worker_name::WorkerName;
 
-/// The next step of a question about a subject.
+/// The next step of a query about a subject.
 #[derive(Debug)]
-pub(crate) enum Search {
+pub(crate) enum SubjectProgressStep {
     Ended(SubjectProgress),
-    Needs(Read),
+    NeedsRead(ConsumerReadRequest),
 }
 
 impl Consumer {
-    /// Begins to answer a call for the operations up to `commit`.
-    pub(crate) fn search(&self, call: CallId, subject: &Arc<str>, commit: OperationIndex) -> Search {
+    /// Begins the search for a call, among the operations up to `commit`.
+    pub(crate) fn search(
+        &self,
+        call: ConsumerCallId,
+        subject: &Arc<str>,
+        commit: OperationIndex,
+    ) -> SubjectProgressStep {
         let own = self
             .queues
             .all()
             .get(subject)
-            .filter(|_| self.settings.order == Order::Subject);
+            .filter(|_| self.settings.order == DeliveryOrder::Subject);
         if let Some(queue) =
-            own.filter(|queue| queue.is_leased() || queue.has_failed() || queue.gone.is_some())
+            own.filter(|queue| queue.is_leased() || queue.has_failed() || queue.retained_from.is_some())
         {
-            return Search::Ended(progress_of(queue, queue.shown_index()));
+            return SubjectProgressStep::Ended(progress_of(queue, queue.reported_index()));
         }
         let from = self.first_not_done(subject);
         if from > commit {
-            return Search::Ended(progress(SubjectState::Done, OperationIndex(0)));
+            return SubjectProgressStep::Ended(progress(SubjectState::Done, OperationIndex(0)));
         }
-        let selection = Selection::Subject(Arc::clone(subject));
-        Search::Needs(self.read_of(
-            Purpose::Subject(call),
+        let selection = SubjectSelection::Subject(Arc::clone(subject));
+        SubjectProgressStep::NeedsRead(self.read_of(
+            ConsumerReadPurpose::Subject(call),
             selection,
             from,
             Some(commit),
@@ -52,7 +57,7 @@ impl Consumer {
     }
 
     /// Whether a result will arrive for this read.
-    pub(crate) fn awaits(&self, read: &Read) -> bool {
+    pub(crate) fn awaits(&self, read: &ConsumerReadRequest) -> bool {
         read.generation == self.generation
     }
 
@@ -60,17 +65,17 @@ impl Consumer {
     pub(crate) fn continue_search(
         &self,
         subject: &str,
-        read: &Read,
-        found: &Found,
-        context: &Context,
-    ) -> Option<Search> {
+        read: &ConsumerReadRequest,
+        found: &ConsumerReadResult,
+        context: &ConsumerContext,
+    ) -> Option<SubjectProgressStep> {
         let first_not_done = self.first_not_done(subject);
         let searched = match found {
-            Found::Operations { operations, through } => {
-                // Workers have gone on during the read.
+            ConsumerReadResult::Operations { operations, through } => {
+                // Workers have made progress during the read.
                 if let Some(first) = operations.iter().find(|it| it.index >= first_not_done.0) {
                     let time = UnixMicros(first.time_micros);
-                    return Some(Search::Ended(self.progress_at(
+                    return Some(SubjectProgressStep::Ended(self.progress_at(
                         subject,
                         OperationIndex(first.index),
                         time,
@@ -79,27 +84,30 @@ impl Consumer {
                 }
                 *through
             }
-            Found::Gone { first } if *first <= first_not_done => *first - 1,
-            Found::Gone { .. } => {
-                return Some(Search::Ended(SubjectProgress {
+            ConsumerReadResult::Gone { first } if *first <= first_not_done => *first - 1,
+            ConsumerReadResult::Gone { .. } => {
+                return Some(SubjectProgressStep::Ended(SubjectProgress {
                     out_of_range: true,
                     ..progress(SubjectState::Behind, read.from)
                 }));
             }
-            Found::Count(_) | Found::Due { .. } | Found::Damaged | Found::Failed => return None,
+            ConsumerReadResult::Count(_)
+            | ConsumerReadResult::Due { .. }
+            | ConsumerReadResult::Damaged
+            | ConsumerReadResult::Failed => return None,
         };
         let from = first_not_done.max(searched + 1);
         Some(if Some(from) > read.to {
-            Search::Ended(progress(SubjectState::Done, OperationIndex(0)))
+            SubjectProgressStep::Ended(progress(SubjectState::Done, OperationIndex(0)))
         } else {
-            Search::Needs(Read { from, ..read.clone() })
+            SubjectProgressStep::NeedsRead(ConsumerReadRequest { from, ..read.clone() })
         })
     }
 
     /// The subject's operations before this index are done, and no others.
     fn first_not_done(&self, subject: &str) -> OperationIndex {
         let queue = self.queues.all().get(self.settings.queue_of(subject));
-        queue.map_or(self.ahead.position() + 1, |queue| queue.next)
+        queue.map_or(self.read_ahead.position() + 1, |queue| queue.next)
     }
 
     /// The progress of a subject whose first operation that is not done has this index and time.
@@ -108,11 +116,11 @@ impl Consumer {
         subject: &str,
         index: OperationIndex,
         time: UnixMicros,
-        context: &Context,
+        context: &ConsumerContext,
     ) -> SubjectProgress {
-        let is_at_operation = |queue: &&Queue| match self.settings.order {
-            Order::Subject => index <= queue.last,
-            Order::Log => {
+        let is_at_operation = |queue: &&OpenQueue| match self.settings.order {
+            DeliveryOrder::Subject => index <= queue.last,
+            DeliveryOrder::Log => {
                 let mut leased = queue
                     .running_lease()
                     .into_iter()
@@ -141,7 +149,7 @@ fn progress(state: SubjectState, index: OperationIndex) -> SubjectProgress {
     }
 }
 
-fn progress_of(queue: &Queue, index: OperationIndex) -> SubjectProgress {
+fn progress_of(queue: &OpenQueue, index: OperationIndex) -> SubjectProgress {
     let state = match state_of(queue) {
         QueueState::Leased => SubjectState::Leased,
         QueueState::Waiting => SubjectState::Waiting,
@@ -149,14 +157,14 @@ fn progress_of(queue: &Queue, index: OperationIndex) -> SubjectProgress {
         QueueState::Ready | QueueState::Unspecified => SubjectState::Ready,
     };
     let worker = match queue.running_lease() {
-        Some(lease) => lease.terms.worker.as_str(),
+        Some(lease) => lease.grant.worker.as_str(),
         None => queue.failed_worker.as_ref().map_or("", WorkerName::as_str),
     };
     SubjectProgress {
         attempts: queue.failures,
         error: queue.error.clone(),
         worker: worker.to_owned(),
-        out_of_range: queue.gone.is_some(),
+        out_of_range: queue.retained_from.is_some(),
         ..progress(state, index)
     }
 }

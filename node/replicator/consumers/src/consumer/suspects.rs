@@ -1,4 +1,4 @@
-//! Finds the operation that kills its worker.
+//! Finds the poison message: the operation that kills its worker.
 //!
 //! All leases of a dead worker expire, so an expiry says little about its own operation. A queue whose leases have expired twice in a row is
 //! a **suspect**. A worker holds at most one suspect, and only the expiry of a suspect counts towards `max_attempts`. The **last attempt**,
@@ -10,15 +10,15 @@ use raftlog_planted::plant;
 use raftlog_time::MonotonicTime;
 
 use super::Consumer;
-use super::pulls::Pull;
-use super::queue::State;
-use super::queues::List;
-use crate::Context;
+use super::pulls::WaitingPull;
+use super::queue::OpenQueueState;
+use super::queues::QueueListKind;
+use crate::ConsumerContext;
 use crate::worker_name::WorkerName;
 
 /// A worker that gets no new leases, so that it becomes idle for a last attempt.
 #[derive(Debug)]
-pub(super) struct Reservation {
+pub(super) struct WorkerReservation {
     worker: WorkerName,
     /// From this time on, the attempt no longer waits for an idle worker.
     until: MonotonicTime,
@@ -26,7 +26,7 @@ pub(super) struct Reservation {
 
 /// The leases that a pull may get now.
 #[derive(Debug)]
-pub(super) enum Admission {
+pub(super) enum PullAdmission {
     /// Its worker runs a last attempt, or is reserved for one.
     Nothing,
     /// Only the last attempt of this suspect.
@@ -37,28 +37,33 @@ pub(super) enum Admission {
 
 impl Consumer {
     /// Decides what a pull may get next. If a last attempt needs an idle worker, this may reserve the worker of the pull.
-    pub(super) fn admit(&mut self, now: MonotonicTime, pull: &Pull, context: &Context) -> Admission {
+    pub(super) fn admit(
+        &mut self,
+        now: MonotonicTime,
+        pull: &WaitingPull,
+        context: &ConsumerContext,
+    ) -> PullAdmission {
         let load = self.queues.load_of(&pull.worker);
         let holds_suspect = load.suspects > 0;
         plant!(context.planted, SuspectsShareAWorker, let holds_suspect = false);
         if pull.worker.is_named() && holds_suspect {
             let worker = self.workers.get(&pull.worker);
             if worker.is_some_and(|worker| now < worker.alone_until) {
-                return Admission::Nothing;
+                return PullAdmission::Nothing;
             }
-            return Admission::Others { suspect: None };
+            return PullAdmission::Others { suspect: None };
         }
-        let suspect = self.first_for(pull, List::Suspect, &mut 0, context);
+        let suspect = self.first_for(pull, QueueListKind::Suspect, &mut 0, context);
         let Some(subject) = suspect.as_ref().map(|(_, subject)| Arc::clone(subject)) else {
-            return Admission::Others { suspect };
+            return PullAdmission::Others { suspect };
         };
         if !pull.worker.is_named() {
-            return Admission::Others { suspect };
+            return PullAdmission::Others { suspect };
         }
         let queue = self.queues.all().get(&subject);
         if !queue.is_some_and(|queue| self.settings.parks_after(queue.blamed.saturating_add(1))) {
-            self.workers.see(now, &pull.worker).alone_until = MonotonicTime::default();
-            return Admission::Others { suspect };
+            self.workers.mark_seen(now, &pull.worker).alone_until = MonotonicTime::default();
+            return PullAdmission::Others { suspect };
         }
         let reservation = self.reservations.get(&subject);
         let reservation = reservation.filter(|reservation| self.is_working(&reservation.worker));
@@ -66,16 +71,17 @@ impl Consumer {
         let until = now + self.settings.lease_timeout;
         if load.leases == 0 || is_overdue {
             self.reservations.remove(&subject);
-            self.workers.see(now, &pull.worker).alone_until = until;
-            return Admission::LastAttempt(subject);
+            self.workers.mark_seen(now, &pull.worker).alone_until = until;
+            return PullAdmission::LastAttempt(subject);
         }
         match reservation {
-            Some(reservation) if reservation.worker == pull.worker => Admission::Nothing,
-            Some(_) => Admission::Others { suspect: None },
+            Some(reservation) if reservation.worker == pull.worker => PullAdmission::Nothing,
+            Some(_) => PullAdmission::Others { suspect: None },
             None => {
                 let worker = pull.worker.clone();
-                self.reservations.insert(subject, Reservation { worker, until });
-                Admission::Nothing
+                self.reservations
+                    .insert(subject, WorkerReservation { worker, until });
+                PullAdmission::Nothing
             }
         }
     }
@@ -84,7 +90,9 @@ impl Consumer {
     pub(super) fn end_needless_reservations(&mut self) {
         self.reservations.retain(|subject, _| {
             let queue = self.queues.all().get(subject);
-            queue.is_some_and(|queue| queue.is_suspect() && matches!(queue.state, State::Ready { .. }))
+            queue.is_some_and(|queue| {
+                queue.is_suspect() && matches!(queue.state, OpenQueueState::Ready { .. })
+            })
         });
     }
 
@@ -96,7 +104,7 @@ impl Consumer {
 
     /// The times at which a waiting pull may be admitted again.
     pub(super) fn admission_times(&self) -> impl Iterator<Item = MonotonicTime> {
-        let has_retries = !self.queues.list(List::LeasedRetry).is_empty();
+        let has_retries = !self.queues.list(QueueListKind::LeasedRetry).is_empty();
         let pulls = self.pulls.iter().filter(move |_| has_retries);
         let alone = pulls.filter_map(|pull| Some(self.workers.get(&pull.worker)?.alone_until));
         alone.chain(self.reservations.values().map(|reservation| reservation.until))

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const RUNS_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(super) struct Tokens {
+pub(super) struct LeaseTokenIssuer {
     /// Random, so that a token of another leader, or from before a reset, never matches.
     prefix: String,
     last: u64,
@@ -19,7 +19,7 @@ pub(super) struct Tokens {
     acknowledged: BTreeMap<u64, u64>,
 }
 
-impl Tokens {
+impl LeaseTokenIssuer {
     pub(super) fn new(random: u64) -> Self {
         Self {
             prefix: format!("{random:016x}-"),

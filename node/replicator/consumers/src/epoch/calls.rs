@@ -1,4 +1,4 @@
-//! Checks each call, and passes it to its consumer. A call that is refused changes nothing.
+//! Checks each call, and passes it to its consumer. A call that is rejected changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +11,18 @@ use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use super::subject::SubjectView;
-use super::views::View;
-use super::{CallKind, Epoch};
-use crate::api::{Call, CallId, Intake, Refusal, Request, Response, changed_consumer, require, start_of};
+use super::subject::SubjectProgressQuery;
+use super::views::ConsumerViewKind;
+use super::{ConsumerEpoch, WaitingCallKind};
+use crate::api::{
+    CallAdmission, ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, changed_consumer,
+    require, start_of,
+};
 use crate::consumer::{Consumer, check_listing};
 use crate::owner;
-use crate::settings::{Settings, check_name};
+use crate::settings::{ValidatedConsumerSettings, check_name};
 use crate::worker_name::WorkerName;
-use crate::{Context, access, filter};
+use crate::{ConsumerContext, access, filter};
 
 /// Maximum number of consumers of an owner without the permission `admin`.
 const OWNED_MAX: usize = 32;
@@ -27,36 +30,36 @@ const OWNED_MAX: usize = 32;
 const WAITING_MAX: usize = 1_024;
 
 /// The step that follows once a call has been checked and applied.
-enum Next {
-    /// The pull waits at its consumer, which answers it.
+enum CallContinuation {
+    /// The pull waits at its consumer, which responds to it.
     AwaitLease,
-    /// The acknowledgements are answered at once.
+    /// The response to the acknowledgements is sent at once.
     Acknowledged(v1::AcknowledgeResponse),
     /// The response is sent when all commands so far are committed.
     AwaitCommit(Box<Response>),
     /// The response has a status, which may need reads first.
-    AwaitView(View),
+    AwaitView(ConsumerViewKind),
     /// Nothing was applied, because the driver has to look up the start first.
     LookUpStart,
 }
 
 /// The consumer with this name, if the caller may use it.
-fn usable<'a>(
+fn authorized_consumer<'a>(
     consumers: &'a mut BTreeMap<Arc<str>, Consumer>,
     caller: &ConsumerCaller,
     name: &str,
-) -> Result<&'a mut Consumer, Refusal> {
+) -> Result<&'a mut Consumer, ConsumerRejection> {
     access::may_consume(caller)?;
     check_name(name)?;
     let consumer = consumers
         .get_mut(name)
-        .ok_or_else(|| Refusal::NoSuchConsumer(name.to_owned()))?;
+        .ok_or_else(|| ConsumerRejection::NoSuchConsumer(name.to_owned()))?;
     access::may_use(caller, &consumer.settings)?;
     Ok(consumer)
 }
 
 /// Returns the position just before the start that a call asks for, or `None` if the driver has to look up the start first.
-fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
+fn position_of(call: &ConsumerApiCall) -> Result<Option<OperationIndex>, ConsumerRejection> {
     let next = call.commit + 1;
     let first = match start_of(&call.request) {
         Some(At::New(true)) => next,
@@ -72,7 +75,7 @@ fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
             None => return Ok(None),
         },
         _ => {
-            return Err(Refusal::Invalid(
+            return Err(ConsumerRejection::Invalid(
                 "start is required: give 'first', 'new', an index or a time".into(),
             ));
         }
@@ -80,25 +83,28 @@ fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
     Ok(Some(first.saturating_sub(1)))
 }
 
-/// Refuses settings that version 0.3.0 would drop, unless the feature level rules that version out.
-fn check_level(settings: &Settings, context: &Context) -> Result<(), Refusal> {
-    match settings.feature_of_level_5() {
-        Some(feature) if !context.has_level_5() => Err(Refusal::FeatureUnavailable(feature)),
+/// Rejects settings that version 0.3.0 would drop, unless the feature level rules that version out.
+fn check_level(
+    settings: &ValidatedConsumerSettings,
+    context: &ConsumerContext,
+) -> Result<(), ConsumerRejection> {
+    match settings.gated_feature() {
+        Some(feature) if !context.has_log_clock() => Err(ConsumerRejection::FeatureUnavailable(feature)),
         _ => Ok(()),
     }
 }
 
-impl Epoch {
+impl ConsumerEpoch {
     pub(crate) fn call(
         &mut self,
         now: MonotonicTime,
-        id: CallId,
-        mut call: Call,
-        context: &mut Context,
-    ) -> Intake {
+        id: ConsumerCallId,
+        mut call: ConsumerApiCall,
+        context: &mut ConsumerContext,
+    ) -> CallAdmission {
         let before = self.last_command;
-        let is_busy = self.viewers.len() + self.held_answers.len() >= WAITING_MAX;
-        let busy = Refusal::Busy("too many calls about consumers are in progress: try again later");
+        let is_busy = self.view_requests.len() + self.deferred_responses.len() >= WAITING_MAX;
+        let busy = ConsumerRejection::Busy("too many calls about consumers are in progress: try again later");
         let is_of_worker = matches!(call.request, Request::Pull(_) | Request::Acknowledge(_));
         let next = if is_busy && !is_of_worker {
             Err(busy.clone())
@@ -106,101 +112,109 @@ impl Epoch {
             self.begin_call(now, id, &mut call, context)
         };
         let kind = if self.last_command > before {
-            CallKind::Command
+            WaitingCallKind::Command
         } else {
-            CallKind::Other
+            WaitingCallKind::Other
         };
-        if let CallKind::Command = kind
+        if let WaitingCallKind::Command = kind
             && let Some(name) = changed_consumer(&call.request)
         {
             self.uncommitted_commands.insert(name.clone(), self.last_command);
         }
         match next {
-            Ok(Next::AwaitLease) => {}
-            Ok(Next::Acknowledged(response)) => context.answer(id, Ok(Response::Acknowledge(response))),
-            Ok(Next::AwaitCommit(response)) => self.answer_after_commit(id, kind, Ok(*response)),
-            Ok(Next::AwaitView(view)) => self.view(now, id, kind, view, call),
-            Ok(Next::LookUpStart) => return Intake::StartNeeded(Box::new(call)),
-            // These refusals reveal no uncommitted command, so they need not wait.
-            Err(refusal @ (Refusal::Invalid(_) | Refusal::Busy(_))) => context.answer(id, Err(refusal)),
-            // The refusal of a worker's call would have to wait, and there is no room for that.
-            Err(_) if is_busy => context.answer(id, Err(busy)),
-            Err(refusal) => self.answer_after_commit(id, CallKind::Other, Err(refusal)),
+            Ok(CallContinuation::AwaitLease) => {}
+            Ok(CallContinuation::Acknowledged(response)) => {
+                context.respond(id, Ok(Response::Acknowledge(response)))
+            }
+            Ok(CallContinuation::AwaitCommit(response)) => self.respond_after_commit(id, kind, Ok(*response)),
+            Ok(CallContinuation::AwaitView(view)) => self.view(now, id, kind, view, call),
+            Ok(CallContinuation::LookUpStart) => return CallAdmission::StartNeeded(Box::new(call)),
+            // These rejections reveal no uncommitted command, so they need not wait.
+            Err(rejection @ (ConsumerRejection::Invalid(_) | ConsumerRejection::Busy(_))) => {
+                context.respond(id, Err(rejection))
+            }
+            // The rejection of a worker's call would have to wait, and there is no room for that.
+            Err(_) if is_busy => context.respond(id, Err(busy)),
+            Err(rejection) => self.respond_after_commit(id, WaitingCallKind::Other, Err(rejection)),
         }
-        Intake::Taken
+        CallAdmission::Accepted
     }
 
     /// Checks a call, and applies it to the state in memory. A call that changes a consumer advances `last_command`.
     fn begin_call(
         &mut self,
         now: MonotonicTime,
-        id: CallId,
-        call: &mut Call,
-        context: &mut Context,
-    ) -> Result<Next, Refusal> {
+        id: ConsumerCallId,
+        call: &mut ConsumerApiCall,
+        context: &mut ConsumerContext,
+    ) -> Result<CallContinuation, ConsumerRejection> {
         if let Request::Acknowledge(request) = &mut call.request {
-            let consumer = usable(&mut self.consumers, &call.caller, &request.name)?;
+            let consumer = authorized_consumer(&mut self.consumers, &call.caller, &request.name)?;
             return consumer
                 .acknowledge(now, std::mem::take(&mut request.acks), context)
-                .map(Next::Acknowledged);
+                .map(CallContinuation::Acknowledged);
         }
         let caller = &call.caller;
         let command = self.next_command();
         Ok(match &call.request {
             Request::Pull(request) => {
-                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 consumer.pull(now, id, request, call.commit, call.time, context)?;
-                Next::AwaitLease
+                CallContinuation::AwaitLease
             }
             Request::Declare(request) => self.declare(now, request, call, context)?,
-            Request::Get(request) => Next::AwaitView(View::One(request.name.clone())),
-            Request::List(v1::ListConsumersRequest { subject: None }) => Next::AwaitView(View::All),
+            Request::Get(request) => CallContinuation::AwaitView(ConsumerViewKind::One(request.name.clone())),
+            Request::List(v1::ListConsumersRequest { subject: None }) => {
+                CallContinuation::AwaitView(ConsumerViewKind::All)
+            }
             Request::List(v1::ListConsumersRequest {
                 subject: Some(subject),
             }) => {
                 filter::check_queue_name(subject)?;
-                Next::AwaitView(View::Subject(Box::new(SubjectView::new(subject))))
+                CallContinuation::AwaitView(ConsumerViewKind::Subject(Box::new(SubjectProgressQuery::new(
+                    subject,
+                ))))
             }
             Request::Pause(request) => {
                 self.change_settings(now, caller, &request.name, |it| it.is_paused = true, context)?;
-                Next::AwaitView(View::Paused(request.name.clone()))
+                CallContinuation::AwaitView(ConsumerViewKind::Paused(request.name.clone()))
             }
             Request::Resume(request) => {
                 self.change_settings(now, caller, &request.name, |it| it.is_paused = false, context)?;
-                Next::AwaitView(View::Resumed(request.name.clone()))
+                CallContinuation::AwaitView(ConsumerViewKind::Resumed(request.name.clone()))
             }
             Request::Queues(request) => {
                 check_listing(request)?;
-                Next::AwaitView(View::Queues(request.clone()))
+                CallContinuation::AwaitView(ConsumerViewKind::Queues(request.clone()))
             }
             Request::Delete(request) => {
-                usable(&mut self.consumers, caller, &request.name)?;
+                authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 self.last_command = command?;
                 if let Some((name, consumer)) = self.consumers.remove_entry(request.name.as_str()) {
                     for pull in consumer.end(context) {
-                        let refusal = Refusal::NoSuchConsumer(request.name.clone());
-                        self.answer_after_commit(pull, CallKind::Other, Err(refusal));
+                        let rejection = ConsumerRejection::NoSuchConsumer(request.name.clone());
+                        self.respond_after_commit(pull, WaitingCallKind::Other, Err(rejection));
                     }
                     self.deleted.insert(name);
                 }
-                Next::AwaitCommit(Box::new(Response::Delete(v1::DeleteConsumerResponse {})))
+                CallContinuation::AwaitCommit(Box::new(Response::Delete(v1::DeleteConsumerResponse {})))
             }
             Request::Retry(request) => {
-                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let queues = consumer.retry(now, command?, request, context)?;
                 self.queues_changed(queues, Response::Retry(v1::RetryQueuesResponse { queues }))
             }
             Request::Drop(request) => {
-                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let response = consumer.drop_operations(now, command?, request, context)?;
                 self.queues_changed(response.queues, Response::Drop(response))
             }
             Request::Redeliver(request) => {
-                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 match &call.start {
-                    Some(Err(refusal)) => return Err(refusal.clone()),
+                    Some(Err(rejection)) => return Err(rejection.clone()),
                     None if (1..=call.commit.0).contains(&request.from_index) => {
-                        return Ok(Next::LookUpStart);
+                        return Ok(CallContinuation::LookUpStart);
                     }
                     _ => {}
                 }
@@ -208,27 +222,27 @@ impl Epoch {
                 self.queues_changed(queues, Response::Redeliver(v1::RedeliverResponse { queues }))
             }
             Request::Reset(request) => {
-                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                let consumer = authorized_consumer(&mut self.consumers, caller, &request.name)?;
                 let Some(position) = position_of(call)? else {
-                    return Ok(Next::LookUpStart);
+                    return Ok(CallContinuation::LookUpStart);
                 };
                 self.last_command = command?;
                 let mut settings = consumer.settings.clone();
                 settings.start = start_of(&call.request);
                 consumer.reset(now, settings, position, context);
                 consumer.hold(self.last_command);
-                Next::AwaitView(View::Reset(request.name.clone()))
+                CallContinuation::AwaitView(ConsumerViewKind::Reset(request.name.clone()))
             }
             Request::Acknowledge(_) => unreachable!("it was handled above"),
         })
     }
 
     /// Ends a call that has changed this many queues. It is a command only if there are any.
-    fn queues_changed(&mut self, queues: u32, response: Response) -> Next {
+    fn queues_changed(&mut self, queues: u32, response: Response) -> CallContinuation {
         if queues > 0 {
             self.last_command += 1;
         }
-        Next::AwaitCommit(Box::new(response))
+        CallContinuation::AwaitCommit(Box::new(response))
     }
 
     /// Changes the settings of a consumer. That is a command only if they differ afterwards.
@@ -237,11 +251,11 @@ impl Epoch {
         now: MonotonicTime,
         caller: &ConsumerCaller,
         name: &str,
-        change: fn(&mut Settings),
-        context: &mut Context,
-    ) -> Result<(), Refusal> {
+        change: fn(&mut ValidatedConsumerSettings),
+        context: &mut ConsumerContext,
+    ) -> Result<(), ConsumerRejection> {
         let command = self.next_command();
-        let consumer = usable(&mut self.consumers, caller, name)?;
+        let consumer = authorized_consumer(&mut self.consumers, caller, name)?;
         let mut settings = consumer.settings.clone();
         change(&mut settings);
         check_level(&settings, context)?;
@@ -253,12 +267,12 @@ impl Epoch {
         Ok(())
     }
 
-    /// Returns the number of the next command, or a refusal if the log has no room for a checkpoint. It does not use up the number: the
+    /// Returns the number of the next command, or a rejection if the log has no room for a checkpoint. It does not use up the number: the
     /// caller advances `last_command` if it changes a consumer.
-    fn next_command(&self) -> Result<u64, Refusal> {
+    fn next_command(&self) -> Result<u64, ConsumerRejection> {
         let full = "the log or a disk is nearly full, so consumers cannot be changed; pulls and acks go on: see 'raftctl explain'";
         if self.is_full {
-            Err(Refusal::Busy(full))
+            Err(ConsumerRejection::Busy(full))
         } else {
             Ok(self.last_command + 1)
         }
@@ -269,29 +283,31 @@ impl Epoch {
         &mut self,
         now: MonotonicTime,
         request: &v1::DeclareConsumerRequest,
-        call: &Call,
-        context: &mut Context,
-    ) -> Result<Next, Refusal> {
+        call: &ConsumerApiCall,
+        context: &mut ConsumerContext,
+    ) -> Result<CallContinuation, ConsumerRejection> {
         let name = &request.name;
         let caller = &call.caller;
         let command = self.next_command();
         let given = request.settings.clone().unwrap_or_default();
         let worker = WorkerName::parse(&request.worker)?;
-        let consumer = match usable(&mut self.consumers, caller, name) {
-            Err(Refusal::NoSuchConsumer(_)) => return self.create(now, name, &given, &worker, call, context),
+        let consumer = match authorized_consumer(&mut self.consumers, caller, name) {
+            Err(ConsumerRejection::NoSuchConsumer(_)) => {
+                return self.create(now, name, &given, &worker, call, context);
+            }
             existing => existing?,
         };
-        let mut settings = access::declared(caller, &consumer.settings, &given)?;
+        let mut settings = access::authorize_declaration(caller, &consumer.settings, &given)?;
         plant!(context.planted, DeclarationResumes, settings.is_paused = false);
         check_level(&settings, context)?;
         if settings.order != consumer.settings.order {
-            return Err(Refusal::OtherOrder(name.clone()));
+            return Err(ConsumerRejection::OrderMismatch(name.clone()));
         }
         let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         settings.filter = match &declared_filter {
             Some(declared) if request.update => consumer.filter_after_update(&worker, declared, context),
             Some(declared) if !consumer.accepts_filter(declared) => {
-                return Err(Refusal::OtherFilter(name.clone()));
+                return Err(ConsumerRejection::FilterMismatch(name.clone()));
             }
             _ => Arc::clone(&consumer.settings.filter),
         };
@@ -303,7 +319,7 @@ impl Epoch {
             self.last_command = command?;
             if settings.owner != consumer.settings.owner || settings.filter != consumer.settings.filter {
                 // The permissions and filters of the waiting pulls were checked against the earlier settings.
-                consumer.answer_pulls_without_leases(context);
+                consumer.end_pulls_without_leases(context);
             }
             consumer.configure(now, settings, context);
             consumer.hold(self.last_command);
@@ -315,7 +331,7 @@ impl Epoch {
         if let Some(declared) = declared_filter.filter(|_| request.update) {
             consumer.note_update(worker, declared);
         }
-        Ok(Next::AwaitView(View::Declared {
+        Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
             name: name.clone(),
             created: false,
         }))
@@ -327,25 +343,26 @@ impl Epoch {
         name: &str,
         given: &v1::ConsumerSettings,
         worker: &WorkerName,
-        call: &Call,
-        context: &mut Context,
-    ) -> Result<Next, Refusal> {
+        call: &ConsumerApiCall,
+        context: &mut ConsumerContext,
+    ) -> Result<CallContinuation, ConsumerRejection> {
         let caller = &call.caller;
         access::may_name(caller, name)?;
-        let settings = access::declared(caller, &Settings::new(owner::of(caller)), given)?;
+        let settings =
+            access::authorize_declaration(caller, &ValidatedConsumerSettings::new(owner::of(caller)), given)?;
         check_level(&settings, context)?;
         let Some(position) = position_of(call)? else {
-            return Ok(Next::LookUpStart);
+            return Ok(CallContinuation::LookUpStart);
         };
         if self.consumers.len() >= GROUPS_MAX {
-            return Err(Refusal::TooManyConsumers("the cluster", GROUPS_MAX));
+            return Err(ConsumerRejection::TooManyConsumers("the cluster", GROUPS_MAX));
         }
         let owned = self
             .consumers
             .values()
             .filter(|consumer| owner::is(caller, &consumer.settings.owner));
         if !caller.admin && owned.count() >= OWNED_MAX {
-            return Err(Refusal::TooManyConsumers("this client", OWNED_MAX));
+            return Err(ConsumerRejection::TooManyConsumers("this client", OWNED_MAX));
         }
         self.last_command = self.next_command()?;
         self.deleted.remove(name);
@@ -355,7 +372,7 @@ impl Epoch {
         consumer.note_declaration(now, worker, declared_filter, declared_delay);
         consumer.hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
-        Ok(Next::AwaitView(View::Declared {
+        Ok(CallContinuation::AwaitView(ConsumerViewKind::Declared {
             name: name.to_owned(),
             created: true,
         }))

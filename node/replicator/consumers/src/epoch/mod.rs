@@ -1,6 +1,6 @@
 //! All consumers during one epoch, and their checkpoints.
 //!
-//! Commands are numbered within the epoch. A command is committed when the checkpoint that has its change is. An answer that may show the
+//! Commands are numbered within the epoch. A command is committed when the checkpoint that has its change is. A response that may show the
 //! effect of a command is held until then, so no client learns of a state that a change of leader could undo.
 
 mod calls;
@@ -17,20 +17,20 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::EpochCheckpoint;
 use raftlog_time::MonotonicTime;
 
-use crate::api::{CallId, Refusal, Response};
+use crate::api::{ConsumerCallId, ConsumerRejection, Response};
 use crate::consumer::Consumer;
-use crate::effect::Effect;
-use crate::read::{Found, Purpose, Read};
-use crate::{AT_ONCE, CHECKPOINT_INTERVAL, Context, POSITION_INTERVAL, stored};
-use views::Viewer;
+use crate::effect::ConsumerEffect;
+use crate::read::{ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult};
+use crate::{AT_ONCE, CHECKPOINT_INTERVAL, ConsumerContext, POSITION_INTERVAL, stored};
+use views::ConsumerViewRequest;
 
-/// This many consumers get a whole [`Limits::cache_bytes`](crate::Limits::cache_bytes) each.
+/// This many consumers get a whole [`ConsumerLimits::cache_bytes`](crate::ConsumerLimits::cache_bytes) each.
 const FULL_CACHES: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum EpochPhase {
     Serving,
-    /// Calls are refused, and the last checkpoints are being sent, because leadership is about to move or this process to stop.
+    /// Calls are rejected, and the last checkpoints are being sent, because leadership is about to move or this process to stop.
     HandingOver,
     /// The last checkpoint was sent.
     HandedOver,
@@ -38,34 +38,34 @@ enum Phase {
 
 /// The memory for the operations of one active consumer.
 #[derive(Debug, Clone, Copy)]
-struct Budgets {
+struct CacheBudgets {
     usual: usize,
-    /// For a consumer that gathers the operations of many subjects.
-    gathering: usize,
+    /// For a consumer that prefetches the operations of many subjects.
+    prefetch: usize,
 }
 
 /// Tells how a waiting call fails if the epoch ends.
 #[derive(Debug, Clone, Copy)]
-enum CallKind {
+enum WaitingCallKind {
     /// The call has changed a consumer. Its checkpoint may still be committed, so its outcome is unknown.
     Command,
     /// The call has changed nothing.
     Other,
 }
 
-/// An answer that waits for the commit of a command.
+/// A response that waits for the commit of a command.
 #[derive(Debug)]
-struct HeldAnswer {
+struct DeferredResponse {
     command: u64,
-    id: CallId,
-    kind: CallKind,
-    answer: Result<Response, Refusal>,
+    id: ConsumerCallId,
+    kind: WaitingCallKind,
+    response: Result<Response, ConsumerRejection>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Epoch {
+pub(crate) struct ConsumerEpoch {
     number: u64,
-    phase: Phase,
+    phase: EpochPhase,
     consumers: BTreeMap<Arc<str>, Consumer>,
     /// Consumers that the next checkpoint removes. None of them is in `consumers`.
     deleted: BTreeSet<Arc<str>>,
@@ -87,24 +87,24 @@ pub(crate) struct Epoch {
     next_positions: MonotonicTime,
     /// The log or a disk is too full for checkpoints.
     is_full: bool,
-    viewers: Vec<Viewer>,
+    view_requests: Vec<ConsumerViewRequest>,
     /// In ascending order of their commands.
-    held_answers: VecDeque<HeldAnswer>,
+    deferred_responses: VecDeque<DeferredResponse>,
 }
 
-impl Epoch {
+impl ConsumerEpoch {
     pub(crate) fn begin(
         now: MonotonicTime,
         number: u64,
         table: &Table,
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) -> Result<Self, DecodeError> {
         let consumers = stored::decode(table)?.into_iter();
         let consumers =
             consumers.map(|(name, stored)| (Arc::clone(&name), Consumer::load(now, name, stored, context)));
         Ok(Self {
             number,
-            phase: Phase::Serving,
+            phase: EpochPhase::Serving,
             consumers: consumers.collect(),
             deleted: BTreeSet::new(),
             last_command: 0,
@@ -116,32 +116,32 @@ impl Epoch {
             store_through: OperationIndex(0),
             next_positions: now,
             is_full: false,
-            viewers: Vec::new(),
-            held_answers: VecDeque::new(),
+            view_requests: Vec::new(),
+            deferred_responses: VecDeque::new(),
         })
     }
 
     /// Fails all calls that wait.
-    pub(crate) fn end(self, context: &mut Context) {
+    pub(crate) fn end(self, context: &mut ConsumerContext) {
         let mut calls: Vec<_> = self
-            .held_answers
+            .deferred_responses
             .iter()
             .map(|held| (held.id, held.kind))
             .collect();
-        calls.extend(self.viewers.iter().map(|viewer| (viewer.id, viewer.kind)));
+        calls.extend(self.view_requests.iter().map(|viewer| (viewer.id, viewer.kind)));
         for consumer in self.consumers.into_values() {
-            calls.extend(consumer.end(context).map(|id| (id, CallKind::Other)));
+            calls.extend(consumer.end(context).map(|id| (id, WaitingCallKind::Other)));
         }
         for (id, kind) in calls {
-            let refusal = match kind {
-                CallKind::Command => Refusal::LeadershipLost,
-                CallKind::Other => Refusal::NotLeading,
+            let rejection = match kind {
+                WaitingCallKind::Command => ConsumerRejection::LeadershipLost,
+                WaitingCallKind::Other => ConsumerRejection::NotLeading,
             };
-            context.answer(id, Err(refusal));
+            context.respond(id, Err(rejection));
         }
     }
 
-    /// Notes that the node has committed the checkpoint in flight. The next poll sends the answers that have waited for it.
+    /// Notes that the node has committed the checkpoint in flight. The next poll sends the responses that have waited for it.
     pub(crate) fn checkpoint_committed(&mut self) {
         if let Some(command) = self.in_flight.take() {
             self.committed_command = command;
@@ -153,24 +153,24 @@ impl Epoch {
         }
     }
 
-    /// Notes whether the log or a disk is too full for checkpoints. While it is, commands are refused, and acknowledgements are still
+    /// Notes whether the log or a disk is too full for checkpoints. While it is, commands are rejected, and acknowledgements are still
     /// applied in memory.
     pub(crate) fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
 
-    pub(crate) fn hand_over(&mut self, context: &Context) {
+    pub(crate) fn hand_over(&mut self, context: &ConsumerContext) {
         if !self.is_serving() {
             return;
         }
-        self.phase = Phase::HandingOver;
-        if context.has_level_5() {
+        self.phase = EpochPhase::HandingOver;
+        if context.has_log_clock() {
             self.consumers.values_mut().for_each(Consumer::hand_over_leases);
         }
     }
 
-    /// Hands over without a request of the node, if there is anything to store and space for it.
-    pub(crate) fn stop(&mut self, context: &Context) {
+    /// Begins the handover of leases without a request of the node, if there is anything to store and space for it.
+    pub(crate) fn stop(&mut self, context: &ConsumerContext) {
         if !self.consumers.is_empty() && !self.is_full {
             self.hand_over(context);
         }
@@ -179,9 +179,9 @@ impl Epoch {
     /// Whether a handover has begun, and its last checkpoint may still be committed.
     pub(crate) fn is_storing_last_state(&self) -> bool {
         match self.phase {
-            Phase::Serving => false,
-            Phase::HandingOver => !self.is_full,
-            Phase::HandedOver => !self.is_full && self.in_flight.is_some(),
+            EpochPhase::Serving => false,
+            EpochPhase::HandingOver => !self.is_full,
+            EpochPhase::HandedOver => !self.is_full && self.in_flight.is_some(),
         }
     }
 
@@ -190,11 +190,11 @@ impl Epoch {
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.phase == Phase::Serving
+        self.phase == EpochPhase::Serving
     }
 
-    pub(crate) fn is_awaited(&self) -> bool {
-        self.consumers.values().any(Consumer::is_active) || !self.viewers.is_empty()
+    pub(crate) fn has_waiting_clients(&self) -> bool {
+        self.consumers.values().any(Consumer::is_active) || !self.view_requests.is_empty()
     }
 
     pub(crate) fn cached_bytes(&self) -> usize {
@@ -205,35 +205,41 @@ impl Epoch {
         self.consumers.get(name)
     }
 
-    pub(crate) fn forget_operations(&mut self, context: &mut Context) {
+    pub(crate) fn forget_operations(&mut self, context: &mut ConsumerContext) {
         for consumer in self.consumers.values_mut() {
             consumer.forget_operations(context);
         }
         self.prepare_views_again();
     }
 
-    pub(crate) fn time_reported(&mut self, context: &Context) {
+    pub(crate) fn log_time_reported(&mut self, context: &ConsumerContext) {
         for consumer in self.consumers.values_mut() {
-            consumer.time_reported(context);
+            consumer.log_time_reported(context);
         }
     }
 
-    pub(crate) fn cancel(&mut self, id: CallId) {
+    pub(crate) fn cancel(&mut self, id: ConsumerCallId) {
         for consumer in self.consumers.values_mut() {
             consumer.cancel(id);
         }
     }
 
-    pub(crate) fn found(&mut self, now: MonotonicTime, read: &Read, found: Found, context: &Context) {
-        if let Purpose::Subject(call) = read.purpose {
-            self.found_for_viewer(call, read, found);
+    pub(crate) fn read_completed(
+        &mut self,
+        now: MonotonicTime,
+        read: &ConsumerReadRequest,
+        found: ConsumerReadResult,
+        context: &ConsumerContext,
+    ) {
+        if let ConsumerReadPurpose::Subject(call) = read.purpose {
+            self.view_read_completed(call, read, found);
         } else if let Some(consumer) = self.consumers.get_mut(&read.consumer) {
-            consumer.found(now, read, found, context);
+            consumer.read_completed(now, read, found, context);
         }
     }
 
-    pub(crate) fn poll(&mut self, now: MonotonicTime, commit: OperationIndex, context: &mut Context) {
-        if self.phase == Phase::HandingOver {
+    pub(crate) fn poll(&mut self, now: MonotonicTime, commit: OperationIndex, context: &mut ConsumerContext) {
+        if self.phase == EpochPhase::HandingOver {
             self.store_positions_through(commit);
         }
         if now >= self.next_positions {
@@ -248,13 +254,13 @@ impl Epoch {
         }
         let budgets = self.budgets(context);
         for consumer in self.consumers.values_mut() {
-            if self.phase != Phase::Serving {
-                consumer.refuse_pulls(&Refusal::NotLeading, context);
+            if self.phase != EpochPhase::Serving {
+                consumer.reject_pulls(&ConsumerRejection::NotLeading, context);
             }
             consumer.store_position_through(self.store_through);
             if now >= consumer.deadline {
-                let budget = if consumer.is_gathering() {
-                    budgets.gathering
+                let budget = if consumer.is_prefetching() {
+                    budgets.prefetch
                 } else {
                     budgets.usual
                 };
@@ -262,34 +268,34 @@ impl Epoch {
                 self.wants_checkpoint |= consumer.may_have_changed();
             }
         }
-        self.answer_viewers(now, context);
+        self.respond_to_view_requests(now, context);
         if now >= self.checkpoint_deadline() {
             self.checkpoint(now, context);
         }
-        let answer_through = self.committed_command;
-        plant!(context.planted, CommandAnsweredEarly, let answer_through = u64::MAX);
+        let response_through = self.committed_command;
+        plant!(context.planted, CommandAnsweredEarly, let response_through = u64::MAX);
         while let Some(held) = self
-            .held_answers
-            .pop_front_if(|held| held.command <= answer_through)
+            .deferred_responses
+            .pop_front_if(|held| held.command <= response_through)
         {
-            context.answer(held.id, held.answer);
+            context.respond(held.id, held.response);
         }
     }
 
-    /// Divides the memory among the active consumers. Those that gather share what the others leave.
-    fn budgets(&self, context: &Context) -> Budgets {
+    /// Divides the memory among the active consumers. Those that prefetch share what the others leave.
+    fn budgets(&self, context: &ConsumerContext) -> CacheBudgets {
         let count =
             |is_counted: fn(&Consumer) -> bool| self.consumers.values().filter(|it| is_counted(it)).count();
         let active = count(Consumer::is_active);
         let all = context.limits.cache_bytes * FULL_CACHES;
         let usual = all / active.max(FULL_CACHES);
         let unused = all - usual * active;
-        let gathering = usual + unused / count(Consumer::is_gathering).max(1);
-        Budgets { usual, gathering }
+        let prefetch = usual + unused / count(Consumer::is_prefetching).max(1);
+        CacheBudgets { usual, prefetch }
     }
 
     /// Removes the entries and delays that no worker has had for long. That is a command, like the update that has asked for it.
-    fn complete_updates(&mut self, now: MonotonicTime, context: &mut Context) {
+    fn complete_updates(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         for (name, consumer) in &mut self.consumers {
             if let Some(settings) = consumer.settings_without_old_workers(now, context) {
                 self.last_command += 1;
@@ -303,7 +309,7 @@ impl Epoch {
 
     pub(crate) fn deadline(&self) -> MonotonicTime {
         let consumers = self.consumers.values().map(|consumer| consumer.deadline);
-        let viewers = self.viewers.iter().map(|viewer| viewer.until);
+        let viewers = self.view_requests.iter().map(|viewer| viewer.until);
         let positions = (!self.consumers.is_empty()).then_some(self.next_positions);
         consumers
             .chain(viewers)
@@ -316,15 +322,15 @@ impl Epoch {
         let is_wanted =
             self.committed_command < self.last_command || (self.wants_checkpoint && !self.is_full);
         match self.phase {
-            Phase::HandingOver if self.in_flight.is_none() => AT_ONCE,
-            Phase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
+            EpochPhase::HandingOver if self.in_flight.is_none() => AT_ONCE,
+            EpochPhase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
             _ => MonotonicTime::NEVER,
         }
     }
 
     /// Sends a checkpoint with the changes of as many consumers as fit. Consumers with commands come first, and then those that were stored
     /// longest ago. The change of one consumer is never split.
-    fn checkpoint(&mut self, now: MonotonicTime, context: &mut Context) {
+    fn checkpoint(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         let deleted = std::mem::take(&mut self.deleted);
         let mut changes = Changes(
             deleted
@@ -338,7 +344,7 @@ impl Epoch {
             .values_mut()
             .filter(|consumer| consumer.may_have_changed())
             .collect();
-        changed.sort_by_key(|consumer| (!consumer.unstored.has_command, consumer.stored_at));
+        changed.sort_by_key(|consumer| (!consumer.dirty.has_command, consumer.stored_at));
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
             if consumer.may_have_changed() {
@@ -351,36 +357,38 @@ impl Epoch {
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
         self.next_checkpoint = now + CHECKPOINT_INTERVAL;
         let is_last =
-            self.phase == Phase::HandingOver && !self.consumers.values().any(Consumer::is_handover_due);
+            self.phase == EpochPhase::HandingOver && !self.consumers.values().any(Consumer::is_handover_due);
         if changes.0.is_empty() && !is_last {
             return;
         }
-        let has_all_commands = !self
-            .consumers
-            .values()
-            .any(|consumer| consumer.unstored.has_command);
+        let has_all_commands = !self.consumers.values().any(|consumer| consumer.dirty.has_command);
         self.in_flight = Some(if has_all_commands {
             self.last_command
         } else {
             self.committed_command
         });
         if is_last {
-            self.phase = Phase::HandedOver;
+            self.phase = EpochPhase::HandedOver;
         }
-        context.effects.push(Effect::Checkpoint(EpochCheckpoint {
+        context.effects.push(ConsumerEffect::Checkpoint(EpochCheckpoint {
             epoch: self.number,
             changes: Arc::new(changes),
             is_last,
         }));
     }
 
-    /// Answers a call once all commands so far are committed.
-    fn answer_after_commit(&mut self, id: CallId, kind: CallKind, answer: Result<Response, Refusal>) {
-        self.held_answers.push_back(HeldAnswer {
+    /// Responds to a call once all commands so far are committed.
+    fn respond_after_commit(
+        &mut self,
+        id: ConsumerCallId,
+        kind: WaitingCallKind,
+        response: Result<Response, ConsumerRejection>,
+    ) {
+        self.deferred_responses.push_back(DeferredResponse {
             command: self.last_command,
             id,
             kind,
-            answer,
+            response,
         });
     }
 }

@@ -1,5 +1,5 @@
-//! A question about one subject, which goes from consumer to consumer. It has one read at a time, so that it does not crowd out the reads
-//! for workers.
+//! A query for the progress of one subject, which goes from consumer to consumer. It has one read at a time, so that it does not crowd out
+//! the reads for workers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,56 +7,56 @@ use std::sync::Arc;
 use raftlog_proto::v1::SubjectProgress;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::Context;
-use crate::api::{CallId, Refusal};
-use crate::consumer::{Consumer, Search};
-use crate::effect::Effect;
-use crate::read::{Found, Read};
+use crate::ConsumerContext;
+use crate::api::{ConsumerCallId, ConsumerRejection};
+use crate::consumer::{Consumer, SubjectProgressStep};
+use crate::effect::ConsumerEffect;
+use crate::read::{ConsumerReadRequest, ConsumerReadResult};
 
 #[derive(Debug)]
-pub(super) struct SubjectView {
+pub(super) struct SubjectProgressQuery {
     pub(super) subject: Arc<str>,
-    /// The answers so far, by the name of the consumer.
-    answers: BTreeMap<Arc<str>, SubjectProgress>,
+    /// The responses so far, by the name of the consumer.
+    responses: BTreeMap<Arc<str>, SubjectProgress>,
     /// The latest read, and its result once that has arrived.
-    read: Option<(Read, Option<Found>)>,
+    read: Option<(ConsumerReadRequest, Option<ConsumerReadResult>)>,
     has_failed: bool,
 }
 
-impl SubjectView {
+impl SubjectProgressQuery {
     pub(super) fn new(subject: &str) -> Self {
         Self {
             subject: subject.into(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             read: None,
             has_failed: false,
         }
     }
 
-    pub(super) fn found(&mut self, read: &Read, found: Found) {
+    pub(super) fn read_completed(&mut self, read: &ConsumerReadRequest, found: ConsumerReadResult) {
         if let Some((_, result)) = self.read.as_mut().filter(|(awaited, _)| awaited == read) {
             *result = Some(found);
         }
     }
 
-    /// Forgets the answers, whose errors may quote erased data.
-    pub(super) fn begin_again(&mut self) {
-        self.answers.clear();
+    /// Forgets the responses, whose errors may quote erased data.
+    pub(super) fn restart(&mut self) {
+        self.responses.clear();
     }
 
-    /// Asks these consumers, as far as that needs no waiting. Returns whether the question has ended.
+    /// Queries these consumers, as far as that needs no waiting. Returns whether the query has ended.
     pub(super) fn advance(
         &mut self,
-        call: CallId,
+        call: ConsumerCallId,
         commit: OperationIndex,
         consumers: &[(&Arc<str>, &Consumer)],
-        context: &mut Context,
+        context: &mut ConsumerContext,
     ) -> bool {
         for &(name, consumer) in consumers {
-            if self.has_failed || self.answers.contains_key(name) {
+            if self.has_failed || self.responses.contains_key(name) {
                 continue;
             }
-            if !consumer.obeys_erasures(context) {
+            if !consumer.has_applied_erasures(context) {
                 return false;
             }
             let search = match self.read.as_ref().filter(|(read, _)| consumer.awaits(read)) {
@@ -66,9 +66,11 @@ impl SubjectView {
             };
             self.read = None;
             match search {
-                Some(Search::Ended(progress)) => _ = self.answers.insert(Arc::clone(name), progress),
-                Some(Search::Needs(read)) => {
-                    context.effects.push(Effect::Read(read.clone()));
+                Some(SubjectProgressStep::Ended(progress)) => {
+                    _ = self.responses.insert(Arc::clone(name), progress)
+                }
+                Some(SubjectProgressStep::NeedsRead(read)) => {
+                    context.effects.push(ConsumerEffect::Read(read.clone()));
                     self.read = Some((read, None));
                     return false;
                 }
@@ -78,8 +80,8 @@ impl SubjectView {
         true
     }
 
-    pub(super) fn answer_of(&self, consumer: &str) -> Result<SubjectProgress, Refusal> {
-        let unread = Refusal::Busy("the operations of the subject cannot be read now: try again");
-        self.answers.get(consumer).cloned().ok_or(unread)
+    pub(super) fn response_of(&self, consumer: &str) -> Result<SubjectProgress, ConsumerRejection> {
+        let unread = ConsumerRejection::Busy("the operations of the subject cannot be read now: try again");
+        self.responses.get(consumer).cloned().ok_or(unread)
     }
 }

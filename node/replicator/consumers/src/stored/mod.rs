@@ -5,16 +5,16 @@
 //! | --- | --- |
 //! | `s` | the settings, as `raftlog.v1.ConsumerSettings`; the field of the delay has the earlier delay, which older versions ignore |
 //! | `p` | `position u64` |
-//! | `q` and the subject of an open queue | a [`Row`] without a wait |
-//! | `w` and the subject of an open queue | a [`Row`] with a [`Wait`] |
-//! | `l` and the subject of a queue | a [`Lease`], from a planned stop until the first checkpoint of the next epoch |
-//! | `u` | an [`Update`] |
-//! | `e` | `index u64` of the last erasure that the rows obey |
+//! | `q` and the subject of an open queue | a [`StoredQueueRow`] without a wait |
+//! | `w` and the subject of an open queue | a [`StoredQueueRow`] with a [`StoredRetryWait`] |
+//! | `l` and the subject of a queue | a [`StoredLease`], from a planned stop until the first checkpoint of the next epoch |
+//! | `u` | an [`PendingFilterUpdate`] |
+//! | `e` | `index u64` of the last erasure that was applied to the rows |
 //! | `d` | `delay u64` in milliseconds, unless it is 0 |
-//! | `r` | a [`Shortening`] |
+//! | `r` | a [`PendingDelayReduction`] |
 //! | `h` | the byte 1, while the consumer is paused |
 //!
-//! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 refuses them. The delay has a key of its own
+//! Numbers are little-endian. The keys from `w` on need feature level 5, and version 0.3.0 rejects them. The delay has a key of its own
 //! because that version would drop an unknown setting silently, and deliver early.
 
 mod values;
@@ -31,8 +31,8 @@ use raftlog_application::table::{CHANGES_BYTES_MAX, Change, GROUPS_MAX, Group, T
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::settings::{Settings, check_name, milliseconds};
-pub use values::{Lease, Row, Shortening, Update, Wait};
+use crate::settings::{ValidatedConsumerSettings, check_name, milliseconds};
+pub use values::{PendingDelayReduction, PendingFilterUpdate, StoredLease, StoredQueueRow, StoredRetryWait};
 use values::{decode_delay, encode_delay};
 
 const SETTINGS: &[u8] = b"s";
@@ -40,7 +40,7 @@ const POSITION: &[u8] = b"p";
 const UPDATE: &[u8] = b"u";
 const ERASURE: &[u8] = b"e";
 const DELAY: &[u8] = b"d";
-const SHORTENING: &[u8] = b"r";
+const DELAY_REDUCTION: &[u8] = b"r";
 const PAUSED: &[u8] = b"h";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
@@ -55,28 +55,28 @@ const GROUP_HEADER_BYTES: usize = 256;
 
 /// The state of a consumer that survives a change of leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredConsumer {
     /// Its settings.
-    pub settings: Settings,
+    pub settings: ValidatedConsumerSettings,
     /// Its position.
     pub position: OperationIndex,
     /// Its open queues by subject.
-    pub rows: BTreeMap<Arc<str>, Row>,
+    pub rows: BTreeMap<Arc<str>, StoredQueueRow>,
     /// The leases that the next epoch continues, by subject. A lease without operations may have no row.
-    pub leases: BTreeMap<Arc<str>, Lease>,
+    pub leases: BTreeMap<Arc<str>, StoredLease>,
     /// The latest update, if it lacks entries that the filter still has.
-    pub update: Option<Update>,
+    pub update: Option<PendingFilterUpdate>,
     /// The latest update or rollback, if it has a shorter delay than the settings.
-    pub shortening: Option<Shortening>,
+    pub delay_reduction: Option<PendingDelayReduction>,
     /// No row has an error that may quote data of the erasures up to this index.
     pub erasure: OperationIndex,
 }
 
 /// The consumers of a table, by name.
-pub fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, Stored>, DecodeError> {
+pub fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, StoredConsumer>, DecodeError> {
     let consumers = table.groups().map(|(name, group)| {
         check_name(name).map_err(|_| DecodeError::Field("name of a consumer"))?;
-        Ok((Arc::clone(name), Stored::decode(group)?))
+        Ok((Arc::clone(name), StoredConsumer::decode(group)?))
     });
     consumers.collect()
 }
@@ -95,7 +95,7 @@ pub(crate) fn check_size(table: &Table) -> Result<(), DecodeError> {
         .ok_or(DecodeError::Field("size of the table"))
 }
 
-impl Stored {
+impl StoredConsumer {
     /// Whether the operation matches the filter, and is not done.
     pub fn is_pending(&self, index: OperationIndex, subject: &str) -> bool {
         let row = self.rows.get(self.settings.queue_of(subject));
@@ -115,11 +115,11 @@ impl Stored {
         self.rows.retain(|_, row| row.next <= self.position);
     }
 
-    /// Forgets what concerns only the running cluster: leases, waits, updates that wait, and the erasure.
+    /// Clears the state that concerns only the running cluster: leases, waits, pending updates, and the erasure index.
     pub fn forget_workers(&mut self) {
         self.leases.clear();
         self.update = None;
-        self.shortening = None;
+        self.delay_reduction = None;
         self.erasure = OperationIndex(0);
         for row in self.rows.values_mut() {
             if row.wait.take().is_some() {
@@ -154,12 +154,15 @@ impl Stored {
             );
         }
         if before.and_then(|before| before.update.as_ref()) != self.update.as_ref() {
-            values.insert(UPDATE.into(), self.update.as_ref().map(Update::encode));
-        }
-        if before.and_then(|before| before.shortening.as_ref()) != self.shortening.as_ref() {
             values.insert(
-                SHORTENING.into(),
-                self.shortening.as_ref().map(Shortening::encode),
+                UPDATE.into(),
+                self.update.as_ref().map(PendingFilterUpdate::encode),
+            );
+        }
+        if before.and_then(|before| before.delay_reduction.as_ref()) != self.delay_reduction.as_ref() {
+            values.insert(
+                DELAY_REDUCTION.into(),
+                self.delay_reduction.as_ref().map(PendingDelayReduction::encode),
             );
         }
         let delay = self.settings.delay;
@@ -177,7 +180,7 @@ impl Stored {
             );
         }
         for (subject, earlier) in before.iter().flat_map(|before| &before.rows) {
-            let keeps_key = |row: &Row| row.wait.is_some() == earlier.wait.is_some();
+            let keeps_key = |row: &StoredQueueRow| row.wait.is_some() == earlier.wait.is_some();
             if !self.rows.get(subject).is_some_and(keeps_key) {
                 values.insert(row_key(subject, earlier), None);
             }
@@ -214,9 +217,11 @@ impl Stored {
         let settings = decode_settings(group);
         let position = group.get(POSITION).and_then(decode_index);
         let erasure = group.get(ERASURE).map_or(Some(OperationIndex(0)), decode_index);
-        let update = group.get(UPDATE).map(|value| Update::decode(value));
+        let update = group.get(UPDATE).map(|value| PendingFilterUpdate::decode(value));
         let update = update.map(|update| update.ok_or(DecodeError::Field("update of a consumer")));
-        let shortening = group.get(SHORTENING).map(|value| Shortening::decode(value));
+        let shortening = group
+            .get(DELAY_REDUCTION)
+            .map(|value| PendingDelayReduction::decode(value));
         let shortening = shortening.map(|it| it.ok_or(DecodeError::Field("requested delay of a consumer")));
         let mut stored = Self {
             settings: settings.ok_or(DecodeError::Field("settings of a consumer"))?,
@@ -225,10 +230,20 @@ impl Stored {
             rows: BTreeMap::new(),
             leases: BTreeMap::new(),
             update: update.transpose()?,
-            shortening: shortening.transpose()?,
+            delay_reduction: shortening.transpose()?,
         };
         for (key, value) in group {
-            if ![SETTINGS, POSITION, UPDATE, ERASURE, DELAY, SHORTENING, PAUSED].contains(&&**key) {
+            if ![
+                SETTINGS,
+                POSITION,
+                UPDATE,
+                ERASURE,
+                DELAY,
+                DELAY_REDUCTION,
+                PAUSED,
+            ]
+            .contains(&&**key)
+            {
                 let added = stored.add_value_of_queue(key, value);
                 added.ok_or(DecodeError::Field("queue of a consumer"))?;
             }
@@ -243,18 +258,24 @@ impl Stored {
         check_subject(subject).ok()?;
         let subject = subject.into();
         let is_new = match *kind {
-            QUEUE => self.rows.insert(subject, Row::decode(value)?).is_none(),
-            WAITING_QUEUE => self.rows.insert(subject, Row::decode_with_wait(value)?).is_none(),
-            LEASE => self.leases.insert(subject, Lease::decode(value)?).is_none(),
+            QUEUE => self
+                .rows
+                .insert(subject, StoredQueueRow::decode(value)?)
+                .is_none(),
+            WAITING_QUEUE => self
+                .rows
+                .insert(subject, StoredQueueRow::decode_with_wait(value)?)
+                .is_none(),
+            LEASE => self.leases.insert(subject, StoredLease::decode(value)?).is_none(),
             _ => false,
         };
         is_new.then_some(())
     }
 }
 
-fn decode_settings(group: &Group) -> Option<Settings> {
+fn decode_settings(group: &Group) -> Option<ValidatedConsumerSettings> {
     let given = v1::ConsumerSettings::decode(&**group.get(SETTINGS)?).ok()?;
-    let mut settings = Settings::new(String::new()).with(&given).ok()?;
+    let mut settings = ValidatedConsumerSettings::new(String::new()).with(&given).ok()?;
     settings.delay = group
         .get(DELAY)
         .map_or(Some(Duration::ZERO), |value| decode_delay(value))?;
@@ -273,11 +294,11 @@ fn key(kind: u8, subject: &str) -> Bytes {
     [&[kind], subject.as_bytes()].concat().into()
 }
 
-fn row_key(subject: &str, row: &Row) -> Bytes {
+fn row_key(subject: &str, row: &StoredQueueRow) -> Bytes {
     key(if row.wait.is_some() { WAITING_QUEUE } else { QUEUE }, subject)
 }
 
 /// The size of a lease in a checkpoint.
-pub(crate) fn lease_bytes(subject: &str, lease: &Lease) -> usize {
+pub(crate) fn lease_bytes(subject: &str, lease: &StoredLease) -> usize {
     LENGTHS_BYTES + key(LEASE, subject).len() + lease.encode().len()
 }

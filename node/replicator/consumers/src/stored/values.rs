@@ -16,10 +16,10 @@ use crate::filter;
 use crate::settings::{DELAY_MAX, LEASE_TIMEOUTS, milliseconds};
 use crate::worker_name::WorkerName;
 
-/// The stored state of an open queue: `next u64, time u64, is_parked u8, attempts u32`, the fields of its [`Wait`] if it has one, and the
+/// The stored state of an open queue: `next u64, time u64, is_parked u8, attempts u32`, the fields of its [`StoredRetryWait`] if it has one, and the
 /// error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row {
+pub struct StoredQueueRow {
     /// The operations of the queue before this index are done. The index is at least 1, and need not belong to an operation of the queue.
     pub next: OperationIndex,
     /// None of the queue's remaining operations is older than this.
@@ -29,15 +29,15 @@ pub struct Row {
     /// The number of failed attempts. It is stored for the oldest parked queues and for those with a `wait`, and is 0 for all others.
     pub attempts: u32,
     /// Set if the last failure of the queue began a long wait, which may have ended since.
-    pub wait: Option<Wait>,
+    pub wait: Option<StoredRetryWait>,
     /// Why the last attempt has failed. It is stored only for the oldest queues that are parked or have a `wait`.
     pub error: String,
 }
 
 /// A long wait after a failure: `until u64, blamed u32, expiries u8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wait {
-    /// The time of the log at which it ends.
+pub struct StoredRetryWait {
+    /// The log time at which it ends.
     pub until: UnixMicros,
     /// The number of attempts that count towards `max_attempts`.
     pub blamed: u32,
@@ -48,7 +48,7 @@ pub struct Wait {
 /// A lease that was running at a planned stop: the token and the worker as short texts, `pull u64, since u64, timeout u64` in
 /// milliseconds, `emptied_at u64` or 0, and the distance of each operation from the one before as a varint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lease {
+pub struct StoredLease {
     /// The token that its worker has.
     pub token: String,
     /// Its worker.
@@ -68,7 +68,7 @@ pub struct Lease {
 /// The latest declaration with `update`, while the consumer's filter has more: the worker as a short text, and the filter as
 /// `raftlog.v1.ConsumerFilter`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Update {
+pub struct PendingFilterUpdate {
     /// The worker that has declared.
     pub worker: WorkerName,
     /// The filter that it has declared.
@@ -77,14 +77,14 @@ pub struct Update {
 
 /// The latest update or rollback, while the consumer's delay is longer: the worker as a short text, and `delay u64` in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shortening {
+pub struct PendingDelayReduction {
     /// The worker that has declared.
     pub worker: WorkerName,
     /// The delay that it has declared.
     pub delay: Duration,
 }
 
-impl Row {
+impl StoredQueueRow {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(ROW_BYTES + self.error.len());
         out.put_u64_le(self.next.0);
@@ -108,7 +108,7 @@ impl Row {
 
     pub(super) fn decode_with_wait(mut from: &[u8]) -> Option<Self> {
         let mut row = Self::decode_start(&mut from)?;
-        row.wait = Some(Wait {
+        row.wait = Some(StoredRetryWait {
             until: UnixMicros(from.try_get_u64_le().ok()?),
             blamed: from.try_get_u32_le().ok()?,
             expiries: from.try_get_u8().ok()?,
@@ -130,7 +130,7 @@ impl Row {
     }
 }
 
-impl Lease {
+impl StoredLease {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_short_text(&self.token, &mut out);
@@ -167,7 +167,7 @@ impl Lease {
     }
 }
 
-impl Update {
+impl PendingFilterUpdate {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_short_text(self.worker.as_str(), &mut out);
@@ -178,12 +178,12 @@ impl Update {
     pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
         Some(Self {
             worker: WorkerName::parse(get_short_text(&mut from)?).ok()?,
-            filter: filter::checked(&ConsumerFilter::decode(from).ok()?).ok()?,
+            filter: filter::normalized(&ConsumerFilter::decode(from).ok()?).ok()?,
         })
     }
 }
 
-impl Shortening {
+impl PendingDelayReduction {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_short_text(self.worker.as_str(), &mut out);

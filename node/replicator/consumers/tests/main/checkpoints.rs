@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use raftlog_application::table::CHANGES_BYTES_MAX;
-use raftlog_consumers::Limits;
+use raftlog_consumers::ConsumerLimits;
 use raftlog_proto::v1::Acknowledgement;
 use raftlog_proto::v1::LeaseAction::{Ack, Nack, Park};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
 
-use crate::rig::{Rig, SECOND, ack, defaults, filtered, outcome, shown};
+use crate::rig::{ConsumerFixture, SECOND, ack, defaults, filtered, format_leases, outcome};
 
 #[test]
 fn a_new_leader_repeats_only_what_was_not_done_at_the_last_checkpoint() {
-    let mut rig = Rig::with("a b c d a b c d", defaults());
+    let mut rig = ConsumerFixture::with("a b c d a b c d", defaults());
     let leases = rig.pull(4, 1);
-    rig.tell(vec![
+    rig.send_acks(vec![
         ack(&leases[1], Ack),
         ack(&leases[2], Nack),
         ack(&leases[3], Park),
@@ -23,13 +23,13 @@ fn a_new_leader_repeats_only_what_was_not_done_at_the_last_checkpoint() {
     rig.wait(Duration::from_millis(100));
     rig.fail_over();
     assert_eq!(rig.progress(), (8, 7));
-    assert_eq!(shown(&rig.pull(10, 10)), "a:1,5 c:3,7 b:6");
+    assert_eq!(format_leases(&rig.pull(10, 10)), "a:1,5 c:3,7 b:6");
 }
 
 #[test]
 fn checkpoints_are_100_ms_apart_and_one_is_uncommitted_at_a_time() {
     for (commits, expected) in [(true, 10), (false, 1)] {
-        let mut rig = Rig::with(&"a ".repeat(200), defaults());
+        let mut rig = ConsumerFixture::with(&"a ".repeat(200), defaults());
         rig.commits = commits;
         for _ in 0..100 {
             let leases = rig.pull(1, 1);
@@ -42,7 +42,7 @@ fn checkpoints_are_100_ms_apart_and_one_is_uncommitted_at_a_time() {
 
 #[test]
 fn an_idle_consumer_writes_nothing_and_other_operations_move_it_once_a_minute() {
-    let mut rig = Rig::with("a", filtered(&["a"], &[]));
+    let mut rig = ConsumerFixture::with("a", filtered(&["a"], &[]));
     rig.lease(1, "a:1");
     rig.wait(SECOND);
     rig.fail_over();
@@ -64,17 +64,17 @@ fn an_idle_consumer_writes_nothing_and_other_operations_move_it_once_a_minute() 
 #[test]
 fn the_oldest_parked_queues_keep_their_reason() {
     let subjects: String = (0..257).rev().map(|number| format!("s{number} ")).collect();
-    let mut rig = Rig::with(&subjects, defaults());
+    let mut rig = ConsumerFixture::with(&subjects, defaults());
     let leases = rig.pull(257, 1);
     let park = |lease| Acknowledgement {
         error: "€".repeat(500),
         ..ack(lease, Park)
     };
-    rig.tell(leases.iter().map(park).collect());
-    assert_eq!(rig.list(rig.listing()).queues[256].error.len(), 1_023);
+    rig.send_acks(leases.iter().map(park).collect());
+    assert_eq!(rig.list(rig.list_request()).queues[256].error.len(), 1_023);
     rig.wait(SECOND);
     rig.fail_over();
-    let queues = rig.list(rig.listing()).queues;
+    let queues = rig.list(rig.list_request()).queues;
     assert_eq!(
         [0, 255, 256].map(|at| (queues[at].attempts, queues[at].error.len())),
         [(1, 198), (1, 198), (0, 0)]
@@ -84,7 +84,7 @@ fn the_oldest_parked_queues_keep_their_reason() {
 
 #[test]
 fn large_consumers_take_turns_and_their_rows_are_limited() {
-    let mut rig = Rig::new(Limits::default());
+    let mut rig = ConsumerFixture::new(ConsumerLimits::default());
     rig.append(
         &(0..2_000)
             .map(|number| format!("{number:0256} "))
@@ -115,15 +115,15 @@ fn large_consumers_take_turns_and_their_rows_are_limited() {
 
 #[test]
 fn a_handover_stores_the_last_acknowledgements_and_ends_all_calls() {
-    let mut rig = Rig::with("a", defaults());
+    let mut rig = ConsumerFixture::with("a", defaults());
     let lease = rig.lease(1, "a:1");
     rig.end(&lease, Ack);
-    let pull = rig.send(rig.pulling(1, 1, 20_000));
+    let pull = rig.send(rig.pull_request(1, 1, 20_000));
     rig.control(ConsumersControl::Handover);
     assert!(rig.checkpoints.last().unwrap().is_last);
-    assert_eq!(outcome(rig.answer(pull)), "NO_LEADER");
+    assert_eq!(outcome(rig.await_response(pull)), "NO_LEADER");
     assert_eq!(
-        outcome(rig.ask(rig.acknowledging(vec![ack(&lease, Ack)]))),
+        outcome(rig.call(rig.ack_request(vec![ack(&lease, Ack)]))),
         "NO_LEADER"
     );
     rig.fail_over();
@@ -132,17 +132,18 @@ fn a_handover_stores_the_last_acknowledgements_and_ends_all_calls() {
 
 #[test]
 fn a_snapshot_a_handover_or_a_worker_stores_a_position_that_has_passed_no_match() {
-    let snapshot: fn(&mut Rig) = |rig| {
+    let snapshot: fn(&mut ConsumerFixture) = |rig| {
         rig.core.snapshot_taken(OperationIndex(3));
         rig.settle();
     };
-    let handover: fn(&mut Rig) = |rig| {
+    let handover: fn(&mut ConsumerFixture) = |rig| {
         assert_eq!(rig.progress(), (3, 0));
         rig.control(ConsumersControl::Handover);
     };
-    let worker: fn(&mut Rig) = |rig| assert_eq!(outcome(rig.ask(rig.pulling(1, 1, 5_000))), "OK");
+    let worker: fn(&mut ConsumerFixture) =
+        |rig| assert_eq!(outcome(rig.call(rig.pull_request(1, 1, 5_000))), "OK");
     for event in [snapshot, handover, worker] {
-        let mut rig = Rig::with("", filtered(&["a"], &[]));
+        let mut rig = ConsumerFixture::with("", filtered(&["a"], &[]));
         rig.wait(SECOND);
         rig.append("x x x");
         event(&mut rig);

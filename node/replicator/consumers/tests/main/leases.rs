@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::{Limits, Request};
+use raftlog_consumers::{ConsumerLimits, Request};
 use raftlog_proto::v1::LeaseAction::{Ack, Extend, Nack, Park, Release};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{Acknowledgement, ConsumerSettings, Lease, PullRequest};
 
-use crate::rig::{Rig, SECOND, ack, defaults, leases_of, outcome, shown};
+use crate::rig::{ConsumerFixture, SECOND, ack, defaults, format_leases, leases_of, outcome};
 
 fn limited(max_attempts: u32) -> ConsumerSettings {
     ConsumerSettings {
@@ -16,8 +16,8 @@ fn limited(max_attempts: u32) -> ConsumerSettings {
     }
 }
 
-fn awaited(rig: &mut Rig, max_operations: u32) -> Vec<Lease> {
-    leases_of(rig.ask(rig.pulling(1, max_operations, 60_000)))
+fn awaited(fixture: &mut ConsumerFixture, max_operations: u32) -> Vec<Lease> {
+    leases_of(fixture.call(fixture.pull_request(1, max_operations, 60_000)))
 }
 
 #[test]
@@ -35,17 +35,21 @@ fn each_action_has_its_effect_with_and_without_done_through() {
         (Extend, 0, "a:1 Leased 0", 4, ""),
         (Extend, 2, "a:3 Leased 0", 2, ""),
     ] {
-        let mut rig = Rig::with("a a a a", defaults());
-        let lease = rig.lease(3, "a:1,2,3");
-        assert_eq!(rig.pull(10, 10), [], "a queue has one lease at a time");
-        assert!(rig.tell(vec![Acknowledgement {
+        let mut fixture = ConsumerFixture::with("a a a a", defaults());
+        let lease = fixture.lease(3, "a:1,2,3");
+        assert_eq!(fixture.pull(10, 10), [], "a queue has one lease at a time");
+        assert!(fixture.send_acks(vec![Acknowledgement {
             done_through,
             ..ack(&lease, action)
         }]));
-        let seen = (rig.queues(), rig.progress());
+        let seen = (fixture.queues(), fixture.progress());
         assert_eq!(seen, (queues.into(), (4, pending)), "{action:?} {done_through}");
-        rig.wait(2 * SECOND);
-        assert_eq!(shown(&rig.pull(10, 10)), next, "{action:?} {done_through}");
+        fixture.wait(2 * SECOND);
+        assert_eq!(
+            format_leases(&fixture.pull(10, 10)),
+            next,
+            "{action:?} {done_through}"
+        );
     }
 }
 
@@ -62,81 +66,94 @@ fn the_token_of_an_expired_lease_works_and_its_failure_counts_once() {
         (&[Extend, Nack], 0, "a:1 Waiting 1", 2),
         (&[Extend, Nack], 1, "a:3 Waiting 1", 1),
     ] {
-        let mut rig = Rig::with("a $x a", defaults());
-        let lease = rig.lease(10, "a:1,3");
-        rig.wait(32 * SECOND);
-        assert!(rig.list(rig.listing()).queues[0].error.contains("expired"));
+        let mut fixture = ConsumerFixture::with("a $x a", defaults());
+        let lease = fixture.lease(10, "a:1,3");
+        fixture.wait(32 * SECOND);
+        assert!(
+            fixture.list(fixture.list_request()).queues[0]
+                .error
+                .contains("expired")
+        );
         for action in actions {
-            assert!(rig.tell(vec![Acknowledgement {
+            assert!(fixture.send_acks(vec![Acknowledgement {
                 done_through,
                 ..ack(&lease, *action)
             }]));
         }
-        let seen = (rig.queues(), rig.progress());
+        let seen = (fixture.queues(), fixture.progress());
         assert_eq!(seen, (queues.into(), (3, pending)), "{actions:?} {done_through}");
     }
 }
 
 #[test]
 fn a_token_is_lost_only_after_another_lease_leader_drop_or_reset() {
-    type Event = fn(&mut Rig);
-    let cases: [(Event, bool); 5] = [
-        (|rig| assert_eq!(rig.affected(rig.retrying(&[])), 1), true),
-        (|rig| assert_eq!(shown(&awaited(rig, 1)), "a:1#2"), false),
-        (|rig| assert_eq!(rig.affected(rig.dropping(&[1])), 1), false),
+    type FixtureAction = fn(&mut ConsumerFixture);
+    let cases: [(FixtureAction, bool); 5] = [
         (
-            |rig| assert_eq!(outcome(rig.ask(rig.resetting(At::Index(1)))), "OK"),
+            |fixture| assert_eq!(fixture.affected(fixture.retry_request(&[])), 1),
+            true,
+        ),
+        (
+            |fixture| assert_eq!(format_leases(&awaited(fixture, 1)), "a:1#2"),
             false,
         ),
-        (Rig::fail_over, false),
+        (
+            |fixture| assert_eq!(fixture.affected(fixture.drop_request(&[1])), 1),
+            false,
+        ),
+        (
+            |fixture| assert_eq!(outcome(fixture.call(fixture.reset_request(At::Index(1)))), "OK"),
+            false,
+        ),
+        (ConsumerFixture::fail_over, false),
     ];
     for (number, (happen, works)) in cases.into_iter().enumerate() {
-        let mut rig = Rig::with("a a", defaults());
-        let lease = rig.lease(1, "a:1");
-        rig.wait(30 * SECOND);
-        happen(&mut rig);
+        let mut fixture = ConsumerFixture::with("a a", defaults());
+        let lease = fixture.lease(1, "a:1");
+        fixture.wait(30 * SECOND);
+        happen(&mut fixture);
         if !works {
-            rig.pull(1, 1);
+            fixture.pull(1, 1);
         }
-        let before = rig.progress().1;
-        assert_eq!(rig.end(&lease, Ack), works, "case {number}");
-        assert_eq!(rig.progress().1, before - u64::from(works), "case {number}");
+        let before = fixture.progress().1;
+        assert_eq!(fixture.end(&lease, Ack), works, "case {number}");
+        assert_eq!(fixture.progress().1, before - u64::from(works), "case {number}");
     }
 }
 
 #[test]
 fn only_an_ack_can_be_repeated_and_a_lost_token_spoils_no_other() {
-    let mut rig = Rig::with("a b c a", defaults());
-    let leases = rig.pull(3, 1);
-    assert!(rig.end(&leases[0], Ack) && rig.end(&leases[1], Park));
-    rig.lease(1, "a:4");
-    assert!(rig.end(&leases[0], Ack) && !rig.end(&leases[0], Nack));
-    assert!(!rig.tell(vec![ack(&leases[1], Ack), ack(&leases[2], Ack)]));
-    assert_eq!(rig.queues(), "b:2 Parked 1, a:4 Leased 0");
+    let mut fixture = ConsumerFixture::with("a b c a", defaults());
+    let leases = fixture.pull(3, 1);
+    assert!(fixture.end(&leases[0], Ack) && fixture.end(&leases[1], Park));
+    fixture.lease(1, "a:4");
+    assert!(fixture.end(&leases[0], Ack) && !fixture.end(&leases[0], Nack));
+    assert!(!fixture.send_acks(vec![ack(&leases[1], Ack), ack(&leases[2], Ack)]));
+    assert_eq!(fixture.queues(), "b:2 Parked 1, a:4 Leased 0");
 }
 
 #[test]
 fn extend_begins_the_timeout_again() {
-    let mut rig = Rig::with("a", defaults());
-    let lease = rig.lease(1, "a:1");
-    rig.wait(29 * SECOND);
-    rig.end(&lease, Extend);
-    rig.wait(29 * SECOND);
-    assert_eq!(rig.queues(), "a:1 Leased 0");
-    rig.wait(SECOND);
-    assert_eq!(rig.queues(), "a:1 Waiting 1");
+    let mut fixture = ConsumerFixture::with("a", defaults());
+    let lease = fixture.lease(1, "a:1");
+    fixture.wait(29 * SECOND);
+    fixture.end(&lease, Extend);
+    fixture.wait(29 * SECOND);
+    assert_eq!(fixture.queues(), "a:1 Leased 0");
+    fixture.wait(SECOND);
+    assert_eq!(fixture.queues(), "a:1 Waiting 1");
 }
 
 #[test]
 fn the_backoff_doubles_with_jitter_unless_a_nack_has_a_delay() {
-    let mut rig = Rig::with(
+    let mut fixture = ConsumerFixture::with(
         "a",
         ConsumerSettings {
             backoff_max_milliseconds: Some(8_000),
             ..defaults()
         },
     );
-    let mut lease = rig.lease(1, "a:1");
+    let mut lease = fixture.lease(1, "a:1");
     let mut waits = Vec::new();
     for (delay_milliseconds, expected) in [
         (None, 1_000..=1_250),
@@ -147,14 +164,14 @@ fn the_backoff_doubles_with_jitter_unless_a_nack_has_a_delay() {
         (Some(0), 0..=0),
         (Some(50_000), 50_000..=50_000),
     ] {
-        let failed = rig.now;
+        let failed = fixture.now;
         let attempt = lease.attempt;
-        rig.tell(vec![Acknowledgement {
+        fixture.send_acks(vec![Acknowledgement {
             delay_milliseconds,
             ..ack(&lease, Nack)
         }]);
-        lease = awaited(&mut rig, 1).remove(0);
-        waits.push((rig.now - failed).as_millis());
+        lease = awaited(&mut fixture, 1).remove(0);
+        waits.push((fixture.now - failed).as_millis());
         assert!(expected.contains(waits.last().unwrap()), "{waits:?}");
         assert_eq!(lease.attempt, attempt + 1);
     }
@@ -163,7 +180,7 @@ fn the_backoff_doubles_with_jitter_unless_a_nack_has_a_delay() {
 
 #[test]
 fn after_a_failure_single_operations_decide_which_is_blamed() {
-    let mut rig = Rig::with("a a a a a", limited(2));
+    let mut fixture = ConsumerFixture::with("a a a a a", limited(2));
     for (expected, action) in [
         ("a:1,2,3", Nack),
         ("a:1#2", Nack),
@@ -171,15 +188,15 @@ fn after_a_failure_single_operations_decide_which_is_blamed() {
         ("a:2", Nack),
         ("a:2#2", Nack),
     ] {
-        let leases = awaited(&mut rig, 3);
-        assert_eq!(shown(&leases), expected);
-        rig.end_all(&leases, action);
+        let leases = awaited(&mut fixture, 3);
+        assert_eq!(format_leases(&leases), expected);
+        fixture.end_all(&leases, action);
     }
-    assert_eq!(rig.queues(), "a:2 Parked 2");
-    assert_eq!(rig.affected(rig.retrying(&["a"])), 1);
+    assert_eq!(fixture.queues(), "a:2 Parked 2");
+    assert_eq!(fixture.affected(fixture.retry_request(&["a"])), 1);
     for expected in ["a:2", "a:3", "a:4,5"] {
-        let lease = rig.lease(3, expected);
-        rig.end(&lease, Ack);
+        let lease = fixture.lease(3, expected);
+        fixture.end(&lease, Ack);
     }
 }
 
@@ -189,34 +206,34 @@ fn leases_alternate_between_new_queues_and_those_that_were_ready_longest() {
         ("a a a b b c", Ack, "a:1 a:2 b:4 a:3 c:6 b:5"),
         ("a b c", Release, "a:1 b:2 c:3 a:1 b:2 c:3"),
     ] {
-        let mut rig = Rig::with(subjects, defaults());
+        let mut fixture = ConsumerFixture::with(subjects, defaults());
         let mut all = Vec::new();
         for _ in 0..6 {
-            let leases = rig.pull(1, 1);
-            rig.end_all(&leases, action);
+            let leases = fixture.pull(1, 1);
+            fixture.end_all(&leases, action);
             all.extend(leases);
         }
-        assert_eq!(shown(&all), expected);
+        assert_eq!(format_leases(&all), expected);
     }
 }
 
 #[test]
 fn a_full_cache_does_not_hide_a_subject_behind_a_hanging_one() {
-    let mut rig = Rig::new(Limits {
+    let mut fixture = ConsumerFixture::new(ConsumerLimits {
         cache_bytes: 64 << 10,
-        ..Limits::default()
+        ..ConsumerLimits::default()
     });
     let round: String = (0..200).map(|number| format!("s{number} ")).collect();
-    rig.append(&round.repeat(30));
-    rig.declare(defaults()).unwrap();
-    let all = rig.pull_all(201, 1);
-    rig.append("hangs");
-    rig.lease(1, "hangs:6001");
-    rig.end_all(&all, Ack);
-    rig.append("hangs hangs new");
+    fixture.append(&round.repeat(30));
+    fixture.declare(defaults()).unwrap();
+    let all = fixture.pull_all(201, 1);
+    fixture.append("hangs");
+    fixture.lease(1, "hangs:6001");
+    fixture.end_all(&all, Ack);
+    fixture.append("hangs hangs new");
     let leases_before = (0..20).position(|_| {
-        let leases = rig.pull(1, 1);
-        rig.end_all(&leases, Ack);
+        let leases = fixture.pull(1, 1);
+        fixture.end_all(&leases, Ack);
         leases[0].subject == "new"
     });
     assert!(leases_before.is_some());
@@ -228,11 +245,11 @@ fn retries_get_at_most_a_quarter_of_the_leased_time_while_first_attempts_wait() 
         backoff_max_milliseconds: Some(1),
         ..defaults()
     };
-    let mut rig = Rig::with(&format!("x y z {}", "a b ".repeat(400)), settings);
+    let mut fixture = ConsumerFixture::with(&format!("x y z {}", "a b ".repeat(400)), settings);
     let mut first_attempts = Duration::ZERO;
     let mut retries = Duration::ZERO;
     for _ in 0..700 {
-        let lease = rig.pull(1, 1).remove(0);
+        let lease = fixture.pull(1, 1).remove(0);
         let (takes, action) = if *lease.subject >= *"x" {
             (10 * SECOND, Nack)
         } else {
@@ -243,8 +260,8 @@ fn retries_get_at_most_a_quarter_of_the_leased_time_while_first_attempts_wait() 
         } else {
             &mut first_attempts
         }) += takes;
-        rig.wait(takes);
-        rig.end(&lease, action);
+        fixture.wait(takes);
+        fixture.end(&lease, action);
     }
     let share = retries.div_duration_f64(retries + first_attempts);
     assert!((0.2..0.26).contains(&share), "{share}");
@@ -252,45 +269,56 @@ fn retries_get_at_most_a_quarter_of_the_leased_time_while_first_attempts_wait() 
 
 #[test]
 fn waiting_pulls_are_served_in_order_unless_their_client_has_gone() {
-    let mut rig = Rig::with("", defaults());
-    let began = rig.now;
-    let pulls: Vec<_> = (0..256).map(|_| rig.send(rig.pulling(1, 1, 5_000))).collect();
-    assert_eq!(outcome(rig.ask(rig.pulling(1, 1, 5_000))), "BACKPRESSURE");
-    rig.core.cancel(pulls[1]);
-    rig.append("a b");
+    let mut fixture = ConsumerFixture::with("", defaults());
+    let began = fixture.now;
+    let pulls: Vec<_> = (0..256)
+        .map(|_| fixture.send(fixture.pull_request(1, 1, 5_000)))
+        .collect();
+    assert_eq!(
+        outcome(fixture.call(fixture.pull_request(1, 1, 5_000))),
+        "BACKPRESSURE"
+    );
+    fixture.core.cancel(pulls[1]);
+    fixture.append("a b");
     for (at, expected, waited) in [(0, "a:1", 0), (2, "b:2", 0), (3, "", 5)] {
-        assert_eq!(shown(&leases_of(rig.answer(pulls[at]))), expected);
-        assert_eq!(rig.now - began, waited * SECOND);
+        assert_eq!(
+            format_leases(&leases_of(fixture.await_response(pulls[at]))),
+            expected
+        );
+        assert_eq!(fixture.now - began, waited * SECOND);
     }
-    assert!(!rig.answers.contains_key(&pulls[1]));
+    assert!(!fixture.responses.contains_key(&pulls[1]));
 }
 
 #[test]
 fn an_answer_ends_at_its_size_but_has_an_operation() {
-    let mut rig = Rig::with("", defaults());
-    rig.data = vec![0; 900 << 10].into();
-    rig.append("a b c d e f g");
+    let mut fixture = ConsumerFixture::with("", defaults());
+    fixture.data = vec![0; 900 << 10].into();
+    fixture.append("a b c d e f g");
     let request = PullRequest {
         name: "c".into(),
         leases: 10,
         max_bytes: 1,
         ..Default::default()
     };
-    assert_eq!(shown(&leases_of(rig.ask(Request::Pull(request)))), "a:1");
-    let leases = rig.pull(10, 10);
-    assert!((1..=4).contains(&leases.len()), "{}", shown(&leases));
+    assert_eq!(
+        format_leases(&leases_of(fixture.call(Request::Pull(request)))),
+        "a:1"
+    );
+    let leases = fixture.pull(10, 10);
+    assert!((1..=4).contains(&leases.len()), "{}", format_leases(&leases));
 }
 
 #[test]
 fn invalid_pulls_and_acks_change_nothing() {
-    let mut rig = Rig::with("a b", defaults());
-    let good = ack(&rig.lease(1, "a:1"), Ack);
-    let beside_good = |bad| rig.acknowledging(vec![good.clone(), bad]);
+    let mut fixture = ConsumerFixture::with("a b", defaults());
+    let good = ack(&fixture.lease(1, "a:1"), Ack);
+    let beside_good = |bad| fixture.ack_request(vec![good.clone(), bad]);
     for request in [
-        rig.pulling(1_025, 1, 0),
-        rig.pulling(1, 1_025, 0),
-        rig.pulling(1, 1, 60_001),
-        rig.acknowledging(vec![good.clone(); 4_097]),
+        fixture.pull_request(1_025, 1, 0),
+        fixture.pull_request(1, 1_025, 0),
+        fixture.pull_request(1, 1, 60_001),
+        fixture.ack_request(vec![good.clone(); 4_097]),
         beside_good(Acknowledgement::default()),
         beside_good(Acknowledgement {
             action: 5,
@@ -301,7 +329,10 @@ fn invalid_pulls_and_acks_change_nothing() {
             ..good.clone()
         }),
     ] {
-        assert_eq!(outcome(rig.ask(request)), "INVALID_REQUEST");
+        assert_eq!(outcome(fixture.call(request)), "INVALID_REQUEST");
     }
-    assert_eq!((rig.queues(), rig.progress()), ("a:1 Leased 0".into(), (1, 2)));
+    assert_eq!(
+        (fixture.queues(), fixture.progress()),
+        ("a:1 Leased 0".into(), (1, 2))
+    );
 }

@@ -4,7 +4,7 @@ use raftlog_consumers::{Request, Response};
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{ConsumerCaller, ConsumerSettings, ListConsumersRequest};
 
-use crate::rig::{Rig, defaults, filtered, leases_of, outcome};
+use crate::rig::{ConsumerFixture, defaults, filtered, leases_of, outcome};
 
 /// A client that may consume these prefixes. The empty prefix stands for a rule without any.
 fn caller(name: &str, prefixes: &[&str]) -> ConsumerCaller {
@@ -47,10 +47,13 @@ fn a_client_creates_only_what_it_may_read_and_name() {
         (&[""], "shop.new", defaults(), true),
         (&[""], "bank.shop", defaults(), false),
     ] {
-        let mut rig = Rig::with("", defaults());
-        rig.caller = caller("ann", prefixes);
-        rig.name = name.into();
-        let seen = (outcome(rig.declare(settings.clone())), rig.stored().is_some());
+        let mut fixture = ConsumerFixture::with("", defaults());
+        fixture.caller = caller("ann", prefixes);
+        fixture.name = name.into();
+        let seen = (
+            outcome(fixture.declare(settings.clone())),
+            fixture.stored().is_some(),
+        );
         assert_eq!(
             seen,
             (verdict(is_allowed), is_allowed),
@@ -91,33 +94,33 @@ fn every_call_checks_the_owner_and_the_filter() {
             true,
         ),
     ] {
-        let mut rig = Rig::with("", owned_by("ann"));
-        rig.caller = caller.clone();
-        for request in [rig.getting(), Request::Queues(rig.listing())] {
-            assert_eq!(outcome(rig.ask(request)), verdict(views), "{caller:?}");
+        let mut fixture = ConsumerFixture::with("", owned_by("ann"));
+        fixture.caller = caller.clone();
+        for request in [fixture.get_request(), Request::Queues(fixture.list_request())] {
+            assert_eq!(outcome(fixture.call(request)), verdict(views), "{caller:?}");
         }
-        let listed = rig.ask(Request::List(ListConsumersRequest::default()));
+        let listed = fixture.call(Request::List(ListConsumersRequest::default()));
         assert_eq!(
             matches!(listed, Ok(Response::List(list)) if !list.consumers.is_empty()),
             views
         );
         let differs = if uses { "CONSUMER_DIFFERS" } else { "FORBIDDEN" };
         assert_eq!(
-            outcome(rig.declare(filtered(&[], &["acme/x"]))),
+            outcome(fixture.declare(filtered(&[], &["acme/x"]))),
             differs,
             "{caller:?}"
         );
         for request in [
-            rig.declaring(defaults()),
-            rig.pulling(1, 1, 0),
-            rig.acknowledging(Vec::new()),
-            rig.retrying(&[]),
-            rig.dropping(&[1]),
-            rig.resetting(At::New(true)),
-            rig.deleting(),
+            fixture.declare_request(defaults()),
+            fixture.pull_request(1, 1, 0),
+            fixture.ack_request(Vec::new()),
+            fixture.retry_request(&[]),
+            fixture.drop_request(&[1]),
+            fixture.reset_request(At::New(true)),
+            fixture.delete_request(),
         ] {
             assert_eq!(
-                outcome(rig.ask(request.clone())),
+                outcome(fixture.call(request.clone())),
                 verdict(uses),
                 "{caller:?} {request:?}"
             );
@@ -127,16 +130,19 @@ fn every_call_checks_the_owner_and_the_filter() {
 
 #[test]
 fn an_owner_cannot_widen_or_give_away_its_consumer_and_its_pulls_end_with_its_ownership() {
-    let mut rig = Rig::with("", owned_by("ann"));
-    let admin = std::mem::replace(&mut rig.caller, caller("ann", &["acme/"]));
+    let mut fixture = ConsumerFixture::with("", owned_by("ann"));
+    let admin = std::mem::replace(&mut fixture.caller, caller("ann", &["acme/"]));
     for settings in [owned_by("bob"), filtered(&[], &[]), filtered(&[], &["a"])] {
-        assert_eq!(outcome(rig.ask(rig.updating(settings))), "FORBIDDEN");
+        assert_eq!(
+            outcome(fixture.call(fixture.update_request(settings))),
+            "FORBIDDEN"
+        );
     }
-    let pull = rig.send(rig.pulling(1, 1, 20_000));
-    rig.caller = admin;
-    rig.declare(owned_by("bob")).unwrap();
-    rig.append("acme/1");
-    assert_eq!(leases_of(rig.answer(pull)), []);
+    let pull = fixture.send(fixture.pull_request(1, 1, 20_000));
+    fixture.caller = admin;
+    fixture.declare(owned_by("bob")).unwrap();
+    fixture.append("acme/1");
+    assert_eq!(leases_of(fixture.await_response(pull)), []);
 }
 
 /// A client with these names in its certificate, of which the rules have `in_rules`.
@@ -176,14 +182,14 @@ fn an_owner_has_the_names_that_the_rules_know_its_creator_by() {
         ),
         (&with_comma, with_comma.clone(), true),
     ] {
-        let mut rig = Rig::with("", defaults());
-        rig.name = "new".into();
-        rig.caller = creator.clone();
+        let mut fixture = ConsumerFixture::with("", defaults());
+        fixture.name = "new".into();
+        fixture.caller = creator.clone();
         // A client that names its submitter shares nothing by that.
-        rig.declare(owned_by("cn:w")).unwrap();
-        rig.caller = other.clone();
+        fixture.declare(owned_by("cn:w")).unwrap();
+        fixture.caller = other.clone();
         assert_eq!(
-            outcome(rig.declare(defaults())),
+            outcome(fixture.declare(defaults())),
             verdict(is_allowed),
             "{creator:?} {other:?}"
         );

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::table::{Change, Changes, Table};
-use raftlog_consumers::stored::{self, Stored};
+use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{
-    Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Refusal, Request, Response, Selection,
-    weight,
+    ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
+    ConsumerReadRequest, ConsumerReadResult, ConsumerRejection, Request, Response, SubjectSelection, weight,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
@@ -18,21 +18,21 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-pub(crate) type CallResult = Result<Response, Refusal>;
+pub(crate) type CallResult = Result<Response, ConsumerRejection>;
 
-pub(crate) type Command = fn(&Rig) -> Request;
+pub(crate) type CommandFactory = fn(&ConsumerFixture) -> Request;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Cost {
+pub(crate) struct ReadCostStats {
     pub(crate) reads: usize,
     /// The weight of the operations that were read.
     pub(crate) bytes: usize,
     pub(crate) cached_bytes_max: usize,
 }
 
-pub(crate) struct Rig {
+pub(crate) struct ConsumerFixture {
     pub(crate) core: ConsumerCore,
     pub(crate) now: MonotonicTime,
     pub(crate) caller: ConsumerCaller,
@@ -44,10 +44,10 @@ pub(crate) struct Rig {
     pub(crate) filter: Option<v1::ConsumerFilter>,
     /// The delay in its pulls, in milliseconds.
     pub(crate) delay: Option<u64>,
-    /// How far the time of the log is ahead of `now`, or `None` below feature level 5.
+    /// How far the log time is ahead of `now`, or `None` below feature level 5.
     pub(crate) log_time_offset: Option<Duration>,
-    /// The number of queues that each narrower filter has given up.
-    pub(crate) given_up: Vec<usize>,
+    /// The number of queues that each narrower filter has discarded.
+    pub(crate) discarded_queues: Vec<usize>,
     /// The data of the next operations.
     pub(crate) data: Bytes,
     pub(crate) log: Vec<LoggedOperation>,
@@ -59,10 +59,10 @@ pub(crate) struct Rig {
     pub(crate) commits: bool,
     uncommitted: Option<EpochCheckpoint>,
     pub(crate) checkpoints: Vec<EpochCheckpoint>,
-    reads: VecDeque<Read>,
+    reads: VecDeque<ConsumerReadRequest>,
     last_call: u64,
-    pub(crate) answers: BTreeMap<CallId, CallResult>,
-    pub(crate) cost: Cost,
+    pub(crate) responses: BTreeMap<ConsumerCallId, CallResult>,
+    pub(crate) cost: ReadCostStats,
 }
 
 pub(crate) fn starting(at: At) -> ConsumerSettings {
@@ -103,7 +103,7 @@ pub(crate) fn ack(lease: &v1::Lease, action: LeaseAction) -> v1::Acknowledgement
 }
 
 /// Leases as `a:1,3 b:2#2`: subject, indexes, and the attempt unless it is the first.
-pub(crate) fn shown(leases: &[v1::Lease]) -> String {
+pub(crate) fn format_leases(leases: &[v1::Lease]) -> String {
     let show = |lease: &v1::Lease| {
         let indexes: Vec<_> = lease.operations.iter().map(|it| it.index.to_string()).collect();
         let attempt = (lease.attempt != 1).then(|| format!("#{}", lease.attempt));
@@ -134,14 +134,14 @@ pub(crate) fn leases_of(answer: CallResult) -> Vec<v1::Lease> {
     response.leases
 }
 
-/// The reason of a refusal, or `OK`.
-pub(crate) fn outcome<T>(result: Result<T, Refusal>) -> &'static str {
-    result.map_or_else(|refusal| refusal.reason(), |_| "OK")
+/// The reason of a rejection, or `OK`.
+pub(crate) fn outcome<T>(result: Result<T, ConsumerRejection>) -> &'static str {
+    result.map_or_else(|rejection| rejection.reason(), |_| "OK")
 }
 
-impl Rig {
-    pub(crate) fn new(limits: Limits) -> Self {
-        let mut rig = Self {
+impl ConsumerFixture {
+    pub(crate) fn new(limits: ConsumerLimits) -> Self {
+        let mut fixture = Self {
             core: ConsumerCore::new(limits, Planted::default(), 1),
             now: MonotonicTime(1_000_000),
             caller: ConsumerCaller {
@@ -155,7 +155,7 @@ impl Rig {
             filter: None,
             delay: None,
             log_time_offset: Some(Duration::ZERO),
-            given_up: Vec::new(),
+            discarded_queues: Vec::new(),
             data: Bytes::from_static(b"data"),
             log: Vec::new(),
             by_subject: BTreeMap::new(),
@@ -166,19 +166,19 @@ impl Rig {
             checkpoints: Vec::new(),
             reads: VecDeque::new(),
             last_call: 0,
-            answers: BTreeMap::new(),
-            cost: Cost::default(),
+            responses: BTreeMap::new(),
+            cost: ReadCostStats::default(),
         };
-        rig.fail_over();
-        rig
+        fixture.fail_over();
+        fixture
     }
 
     /// Operations with these subjects, and a consumer.
     pub(crate) fn with(subjects: &str, settings: ConsumerSettings) -> Self {
-        let mut rig = Self::new(Limits::default());
-        rig.append(subjects);
-        rig.declare(settings).unwrap();
-        rig
+        let mut fixture = Self::new(ConsumerLimits::default());
+        fixture.append(subjects);
+        fixture.declare(settings).unwrap();
+        fixture
     }
 
     /// Commits an operation for each word. `-` has no subject. The time of an operation is 100 times its index.
@@ -233,13 +233,13 @@ impl Rig {
     }
 
     /// Has the next calls come from this worker, which has these prefixes, or has declared no filter if there are none.
-    pub(crate) fn be(&mut self, worker: &str, prefixes: &[&str]) -> &mut Self {
+    pub(crate) fn as_worker(&mut self, worker: &str, prefixes: &[&str]) -> &mut Self {
         worker.clone_into(&mut self.worker);
         self.filter = filtered(&[], prefixes).filter.filter(|_| !prefixes.is_empty());
         self
     }
 
-    pub(crate) fn stored(&self) -> Option<Stored> {
+    pub(crate) fn stored(&self) -> Option<StoredConsumer> {
         stored::decode(&self.table).unwrap().remove(self.name.as_str())
     }
 
@@ -248,18 +248,23 @@ impl Rig {
         loop {
             for effect in self.core.poll(self.now, self.commit()) {
                 match effect {
-                    Effect::Answer(id, answer) => assert!(self.answers.insert(id, answer).is_none()),
-                    Effect::Read(new) => {
-                        let replaces =
-                            |old: &Read| old.generation == new.generation && old.purpose == Purpose::Scan;
+                    ConsumerEffect::Respond(id, answer) => {
+                        assert!(self.responses.insert(id, answer).is_none())
+                    }
+                    ConsumerEffect::Read(new) => {
+                        let replaces = |old: &ConsumerReadRequest| {
+                            old.generation == new.generation && old.purpose == ConsumerReadPurpose::Scan
+                        };
                         self.reads
-                            .retain(|old| !(new.purpose == Purpose::Scan && replaces(old)));
+                            .retain(|old| !(new.purpose == ConsumerReadPurpose::Scan && replaces(old)));
                         self.reads.push_back(new);
                         self.cost.reads += 1;
                     }
-                    Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
-                    Effect::Narrowed { queues, .. } => self.given_up.push(queues),
-                    Effect::Checkpoint(checkpoint) => {
+                    ConsumerEffect::CancelReads(generation) => {
+                        self.reads.retain(|read| read.generation != generation)
+                    }
+                    ConsumerEffect::FilterNarrowed { queues, .. } => self.discarded_queues.push(queues),
+                    ConsumerEffect::Checkpoint(checkpoint) => {
                         assert!(self.uncommitted.replace(checkpoint.clone()).is_none());
                         self.checkpoints.push(checkpoint);
                     }
@@ -272,25 +277,26 @@ impl Rig {
                 self.table.apply(&checkpoint.changes);
                 self.core.control(self.now, ConsumersControl::Committed).unwrap();
             } else if let Some((at, found)) = reads.find_map(|(at, read)| Some((at, self.read(read)?))) {
-                if let Found::Operations { operations, .. } = &found {
+                if let ConsumerReadResult::Operations { operations, .. } = &found {
                     self.cost.bytes += operations.iter().map(weight).sum::<usize>();
                 }
-                self.core.found(self.now, &self.reads.remove(at).unwrap(), found);
+                self.core
+                    .read_completed(self.now, &self.reads.remove(at).unwrap(), found);
             } else {
                 return;
             }
         }
     }
 
-    fn read(&self, read: &Read) -> Option<Found> {
+    fn read(&self, read: &ConsumerReadRequest) -> Option<ConsumerReadResult> {
         if read.from.0 < self.first {
-            return Some(Found::Gone {
+            return Some(ConsumerReadResult::Gone {
                 first: OperationIndex(self.first),
             });
         }
         let to = read.to.unwrap_or(self.commit());
         let indexes: Box<dyn Iterator<Item = u64>> = match &read.selection {
-            Selection::Subject(subject) => {
+            SubjectSelection::Subject(subject) => {
                 let own = self.by_subject.get(&**subject).map_or(&[][..], Vec::as_slice);
                 Box::new(
                     own[own.partition_point(|index| *index < read.from.0)..]
@@ -298,19 +304,19 @@ impl Rig {
                         .copied(),
                 )
             }
-            Selection::Filter(_) => Box::new(read.from.0..),
+            SubjectSelection::Filter(_) => Box::new(read.from.0..),
         };
         let selected = indexes
             .take_while(|index| *index <= to.0)
             .map(|index| &self.log[usize::try_from(index).unwrap() - 1])
             .filter(|operation| read.selection.matches(&operation.subject));
-        if let Purpose::Count(_) = read.purpose {
-            return Some(Found::Count(selected.count() as u64));
+        if let ConsumerReadPurpose::Count(_) = read.purpose {
+            return Some(ConsumerReadResult::Count(selected.count() as u64));
         }
-        if let Purpose::CountDue(_, time) = read.purpose {
+        if let ConsumerReadPurpose::CountDue(_, time) = read.purpose {
             let through = OperationIndex(time.0 / 100).clamp(read.from - 1, to);
             let count = selected.filter(|it| it.index <= through.0).count() as u64;
-            return Some(Found::Due { count, through });
+            return Some(ConsumerReadResult::Due { count, through });
         }
         let mut operations = Vec::new();
         let mut bytes = 0;
@@ -323,7 +329,8 @@ impl Rig {
                 break;
             }
         }
-        (read.to.is_some() || !operations.is_empty()).then_some(Found::Operations { operations, through })
+        (read.to.is_some() || !operations.is_empty())
+            .then_some(ConsumerReadResult::Operations { operations, through })
     }
 
     pub(crate) fn wait(&mut self, span: Duration) {
@@ -335,14 +342,14 @@ impl Rig {
         self.now = end;
     }
 
-    pub(crate) fn send(&mut self, request: Request) -> CallId {
+    pub(crate) fn send(&mut self, request: Request) -> ConsumerCallId {
         let start = match (&request, raftlog_consumers::start_of(&request)) {
             (Request::Redeliver(request), _) => Some(request.from_index),
             (_, Some(At::First(_))) => Some(self.first),
             (_, Some(At::TimeMicros(time))) => Some(time.div_ceil(100)),
             _ => None,
         };
-        let call = Call {
+        let call = ConsumerApiCall {
             caller: self.caller.clone(),
             request,
             commit: self.commit(),
@@ -350,32 +357,32 @@ impl Rig {
             start: start.map(|index| Ok(OperationIndex(index))),
         };
         self.last_call += 1;
-        self.core.call(self.now, CallId(self.last_call), call);
+        self.core.call(self.now, ConsumerCallId(self.last_call), call);
         self.settle();
-        CallId(self.last_call)
+        ConsumerCallId(self.last_call)
     }
 
-    /// Lets time pass until the call is answered.
-    pub(crate) fn answer(&mut self, id: CallId) -> CallResult {
+    /// Lets time pass until the call has a response.
+    pub(crate) fn await_response(&mut self, id: ConsumerCallId) -> CallResult {
         let end = self.now + 100 * SECOND;
-        while !self.answers.contains_key(&id) {
+        while !self.responses.contains_key(&id) {
             assert!(self.core.deadline() < end, "the call is never answered");
             self.wait(self.core.deadline() - self.now);
         }
-        self.answers.remove(&id).unwrap()
+        self.responses.remove(&id).unwrap()
     }
 
-    pub(crate) fn ask(&mut self, request: Request) -> CallResult {
+    pub(crate) fn call(&mut self, request: Request) -> CallResult {
         let id = self.send(request);
-        self.answer(id)
+        self.await_response(id)
     }
 
-    pub(crate) fn declaring(&self, settings: ConsumerSettings) -> Request {
+    pub(crate) fn declare_request(&self, settings: ConsumerSettings) -> Request {
         Request::Declare(self.declaration(settings))
     }
 
     /// A declaration that may change the filter.
-    pub(crate) fn updating(&self, settings: ConsumerSettings) -> Request {
+    pub(crate) fn update_request(&self, settings: ConsumerSettings) -> Request {
         Request::Declare(v1::DeclareConsumerRequest {
             update: true,
             ..self.declaration(settings)
@@ -394,14 +401,14 @@ impl Rig {
     pub(crate) fn declare(
         &mut self,
         settings: ConsumerSettings,
-    ) -> Result<v1::DeclareConsumerResponse, Refusal> {
-        let Response::Declare(response) = self.ask(self.declaring(settings))? else {
+    ) -> Result<v1::DeclareConsumerResponse, ConsumerRejection> {
+        let Response::Declare(response) = self.call(self.declare_request(settings))? else {
             panic!()
         };
         Ok(response)
     }
 
-    pub(crate) fn pulling(&self, leases: u32, max_operations: u32, wait_milliseconds: u64) -> Request {
+    pub(crate) fn pull_request(&self, leases: u32, max_operations: u32, wait_milliseconds: u64) -> Request {
         Request::Pull(v1::PullRequest {
             name: self.name.clone(),
             leases,
@@ -416,7 +423,7 @@ impl Rig {
 
     /// Pulls without waiting.
     pub(crate) fn pull(&mut self, leases: u32, max_operations: u32) -> Vec<v1::Lease> {
-        leases_of(self.ask(self.pulling(leases, max_operations, 0)))
+        leases_of(self.call(self.pull_request(leases, max_operations, 0)))
     }
 
     /// Pulls until it has this many leases, or a pull gets none.
@@ -435,15 +442,15 @@ impl Rig {
         all
     }
 
-    /// Pulls one lease, and compares its text from [`shown`] with `expected`.
+    /// Pulls one lease, and compares its text from [`format_leases`] with `expected`.
     #[track_caller]
     pub(crate) fn lease(&mut self, max_operations: u32, expected: &str) -> v1::Lease {
         let mut leases = self.pull(1, max_operations);
-        assert_eq!(shown(&leases), expected);
+        assert_eq!(format_leases(&leases), expected);
         leases.remove(0)
     }
 
-    pub(crate) fn acknowledging(&self, acks: Vec<v1::Acknowledgement>) -> Request {
+    pub(crate) fn ack_request(&self, acks: Vec<v1::Acknowledgement>) -> Request {
         Request::Acknowledge(v1::AcknowledgeRequest {
             name: self.name.clone(),
             acks,
@@ -451,37 +458,37 @@ impl Rig {
     }
 
     /// Returns whether all tokens work.
-    pub(crate) fn tell(&mut self, acks: Vec<v1::Acknowledgement>) -> bool {
-        let id = self.send(self.acknowledging(acks));
-        let Some(Ok(Response::Acknowledge(response))) = self.answers.remove(&id) else {
+    pub(crate) fn send_acks(&mut self, acks: Vec<v1::Acknowledgement>) -> bool {
+        let id = self.send(self.ack_request(acks));
+        let Some(Ok(Response::Acknowledge(response))) = self.responses.remove(&id) else {
             panic!()
         };
         response.lost.is_empty()
     }
 
     pub(crate) fn end(&mut self, lease: &v1::Lease, action: LeaseAction) -> bool {
-        self.tell(vec![ack(lease, action)])
+        self.send_acks(vec![ack(lease, action)])
     }
 
     pub(crate) fn end_all(&mut self, leases: &[v1::Lease], action: LeaseAction) {
-        assert!(self.tell(leases.iter().map(|lease| ack(lease, action)).collect()));
+        assert!(self.send_acks(leases.iter().map(|lease| ack(lease, action)).collect()));
     }
 
-    pub(crate) fn getting(&self) -> Request {
+    pub(crate) fn get_request(&self) -> Request {
         Request::Get(v1::GetConsumerRequest {
             name: self.name.clone(),
         })
     }
 
     pub(crate) fn status(&mut self) -> v1::ConsumerStatus {
-        let Ok(Response::Get(response)) = self.ask(self.getting()) else {
+        let Ok(Response::Get(response)) = self.call(self.get_request()) else {
             panic!()
         };
         response.consumer.unwrap().status.unwrap()
     }
 
     pub(crate) fn causes(&mut self) -> v1::ConsumerCauses {
-        let Ok(Response::Get(response)) = self.ask(self.getting()) else {
+        let Ok(Response::Get(response)) = self.call(self.get_request()) else {
             panic!()
         };
         response.consumer.unwrap().causes.unwrap()
@@ -493,7 +500,7 @@ impl Rig {
         (status.position, status.pending.unwrap())
     }
 
-    pub(crate) fn listing(&self) -> v1::ListQueuesRequest {
+    pub(crate) fn list_request(&self) -> v1::ListQueuesRequest {
         v1::ListQueuesRequest {
             name: self.name.clone(),
             ..Default::default()
@@ -501,7 +508,7 @@ impl Rig {
     }
 
     pub(crate) fn list(&mut self, request: v1::ListQueuesRequest) -> v1::ListQueuesResponse {
-        let Ok(Response::Queues(response)) = self.ask(Request::Queues(request)) else {
+        let Ok(Response::Queues(response)) = self.call(Request::Queues(request)) else {
             panic!()
         };
         response
@@ -509,13 +516,13 @@ impl Rig {
 
     /// The open queues as `a:1 Parked 2`: subject, index, state and attempts.
     pub(crate) fn queues(&mut self) -> String {
-        let queues = self.list(self.listing()).queues;
+        let queues = self.list(self.list_request()).queues;
         let show = |it: &v1::Queue| format!("{}:{} {:?} {}", it.subject, it.index, it.state(), it.attempts);
         queues.iter().map(show).collect::<Vec<_>>().join(", ")
     }
 
     /// Retries these subjects, or all if there are none.
-    pub(crate) fn retrying(&self, subjects: &[&str]) -> Request {
+    pub(crate) fn retry_request(&self, subjects: &[&str]) -> Request {
         Request::Retry(v1::RetryQueuesRequest {
             name: self.name.clone(),
             subjects: subjects.iter().map(ToString::to_string).collect(),
@@ -524,7 +531,7 @@ impl Rig {
         })
     }
 
-    pub(crate) fn dropping(&self, indexes: &[u64]) -> Request {
+    pub(crate) fn drop_request(&self, indexes: &[u64]) -> Request {
         Request::Drop(v1::DropOperationsRequest {
             name: self.name.clone(),
             indexes: indexes.to_vec(),
@@ -532,26 +539,26 @@ impl Rig {
         })
     }
 
-    pub(crate) fn resetting(&self, at: At) -> Request {
+    pub(crate) fn reset_request(&self, at: At) -> Request {
         Request::Reset(v1::ResetConsumerRequest {
             name: self.name.clone(),
             start: starting(at).start,
         })
     }
 
-    pub(crate) fn pausing(&self) -> Request {
+    pub(crate) fn pause_request(&self) -> Request {
         Request::Pause(v1::PauseConsumerRequest {
             name: self.name.clone(),
         })
     }
 
-    pub(crate) fn resuming(&self) -> Request {
+    pub(crate) fn resume_request(&self) -> Request {
         Request::Resume(v1::ResumeConsumerRequest {
             name: self.name.clone(),
         })
     }
 
-    pub(crate) fn redelivering(&self, subject: &str, from_index: u64) -> Request {
+    pub(crate) fn redeliver_request(&self, subject: &str, from_index: u64) -> Request {
         Request::Redeliver(v1::RedeliverRequest {
             name: self.name.clone(),
             subject: subject.into(),
@@ -559,14 +566,14 @@ impl Rig {
         })
     }
 
-    /// Reports the time of the log at which the operation with this index becomes due after a delay of this many hours.
+    /// Reports the log time at which the operation with this index becomes due after a delay of this many hours.
     pub(crate) fn make_due(&mut self, index: u64, hours: u64) {
         self.control(ConsumersControl::LogTime(
             UnixMicros(index * 100) + Duration::from_hours(hours),
         ));
     }
 
-    pub(crate) fn deleting(&self) -> Request {
+    pub(crate) fn delete_request(&self) -> Request {
         Request::Delete(v1::DeleteConsumerRequest {
             name: self.name.clone(),
         })
@@ -574,7 +581,7 @@ impl Rig {
 
     /// The number of queues that a retry, a drop or a redelivery applies to.
     pub(crate) fn affected(&mut self, request: Request) -> u32 {
-        match self.ask(request) {
+        match self.call(request) {
             Ok(Response::Retry(response)) => response.queues,
             Ok(Response::Drop(response)) => response.queues,
             Ok(Response::Redeliver(response)) => response.queues,

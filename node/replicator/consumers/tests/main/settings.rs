@@ -1,10 +1,10 @@
 //! Declarations, and what their settings select.
 
-use raftlog_consumers::Limits;
+use raftlog_consumers::ConsumerLimits;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{ConsumerOrder, ConsumerSettings, LeaseAction};
 
-use crate::rig::{Rig, defaults, filtered, outcome, shown, starting};
+use crate::rig::{ConsumerFixture, defaults, filtered, format_leases, outcome, starting};
 
 fn changed(change: fn(&mut ConsumerSettings)) -> ConsumerSettings {
     let mut settings = defaults();
@@ -34,27 +34,33 @@ fn filter_order_and_start_select_the_leases() {
         (starting(At::TimeMicros(550)), "a/2:6"),
         (starting(At::TimeMicros(5_000)), ""),
     ] {
-        let mut rig = Rig::with("a/1 b - $x a/1 a/2", settings.clone());
-        let leases = rig.pull(10, 10);
-        assert_eq!(shown(&leases), expected, "{settings:?}");
-        rig.end_all(&leases, LeaseAction::Ack);
-        assert_eq!(rig.progress(), (6, 0), "{settings:?}");
+        let mut fixture = ConsumerFixture::with("a/1 b - $x a/1 a/2", settings.clone());
+        let leases = fixture.pull(10, 10);
+        assert_eq!(format_leases(&leases), expected, "{settings:?}");
+        fixture.end_all(&leases, LeaseAction::Ack);
+        assert_eq!(fixture.progress(), (6, 0), "{settings:?}");
     }
 }
 
 #[test]
 fn first_is_the_oldest_operation_that_is_kept() {
-    let mut rig = Rig::new(Limits::default());
-    rig.append("a a a");
-    rig.first = 3;
-    let status = rig.declare(defaults()).unwrap().consumer.unwrap().status.unwrap();
+    let mut fixture = ConsumerFixture::new(ConsumerLimits::default());
+    fixture.append("a a a");
+    fixture.first = 3;
+    let status = fixture
+        .declare(defaults())
+        .unwrap()
+        .consumer
+        .unwrap()
+        .status
+        .unwrap();
     assert_eq!((status.position, status.pending), (2, Some(1)));
-    rig.lease(10, "a:3");
+    fixture.lease(10, "a:3");
 }
 
 #[test]
 fn invalid_declarations_create_nothing() {
-    let mut rig = Rig::new(Limits::default());
+    let mut fixture = ConsumerFixture::new(ConsumerLimits::default());
     for settings in [
         ConsumerSettings::default(),
         starting(At::Index(2)),
@@ -70,27 +76,27 @@ fn invalid_declarations_create_nothing() {
         changed(|it| (it.backoff_min_milliseconds, it.backoff_max_milliseconds) = (Some(2), Some(1))),
     ] {
         assert_eq!(
-            outcome(rig.declare(settings.clone())),
+            outcome(fixture.declare(settings.clone())),
             "INVALID_REQUEST",
             "{settings:?}"
         );
     }
     for name in ["", "A", "-a", ".a", "a/b", "é", &"a".repeat(129)] {
-        rig.name = name.into();
-        assert_eq!(outcome(rig.declare(defaults())), "INVALID_REQUEST", "{name}");
+        fixture.name = name.into();
+        assert_eq!(outcome(fixture.declare(defaults())), "INVALID_REQUEST", "{name}");
     }
-    assert_eq!(rig.checkpoints, []);
+    assert_eq!(fixture.checkpoints, []);
     for name in ["0", "a.b_c-9", &"a".repeat(128)] {
-        rig.name = name.into();
-        assert!(rig.declare(defaults()).unwrap().created, "{name}");
+        fixture.name = name.into();
+        assert!(fixture.declare(defaults()).unwrap().created, "{name}");
     }
 }
 
 #[test]
 fn a_second_declaration_keeps_the_start_and_what_it_omits() {
-    let mut rig = Rig::with("a a", filtered(&["b", "a"], &[]));
-    rig.declare(changed(|it| it.max_attempts = Some(3))).unwrap();
-    assert_eq!(rig.checkpoints.len(), 2);
+    let mut fixture = ConsumerFixture::with("a a", filtered(&["b", "a"], &[]));
+    fixture.declare(changed(|it| it.max_attempts = Some(3))).unwrap();
+    assert_eq!(fixture.checkpoints.len(), 2);
     let expected = ConsumerSettings {
         order: ConsumerOrder::Subject.into(),
         lease_timeout_milliseconds: Some(30_000),
@@ -107,7 +113,7 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         starting(At::Index(99)),
         filtered(&["a", "b", "a"], &[]),
     ] {
-        let response = rig.declare(settings).unwrap();
+        let response = fixture.declare(settings).unwrap();
         assert!(!response.created);
         assert_eq!(response.consumer.unwrap().settings.unwrap(), expected);
     }
@@ -117,43 +123,45 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         (in_log_order(defaults()), true),
     ] {
         assert_eq!(
-            outcome(rig.ask(if update {
-                rig.updating(settings)
+            outcome(fixture.call(if update {
+                fixture.update_request(settings)
             } else {
-                rig.declaring(settings)
+                fixture.declare_request(settings)
             })),
             "CONSUMER_DIFFERS"
         );
     }
-    assert_eq!(rig.checkpoints.len(), 2);
-    rig.lease(10, "a:1,2");
+    assert_eq!(fixture.checkpoints.len(), 2);
+    fixture.lease(10, "a:1,2");
 }
 
 #[test]
 fn another_filter_applies_from_the_position_on() {
-    let mut rig = Rig::with("c a b", filtered(&["a", "b"], &[]));
-    let leases = rig.pull(2, 1);
-    rig.ask(rig.updating(filtered(&["b", "c"], &[]))).unwrap();
-    assert_eq!(rig.queues(), "a:2 Leased 0, b:3 Leased 0");
-    assert!(rig.end(&leases[0], LeaseAction::Nack));
-    assert_eq!(rig.queues(), "b:3 Leased 0");
-    assert!(rig.end(&leases[1], LeaseAction::Ack));
-    rig.append("a b c");
-    assert_eq!(shown(&rig.pull(10, 10)), "b:5 c:6");
+    let mut fixture = ConsumerFixture::with("c a b", filtered(&["a", "b"], &[]));
+    let leases = fixture.pull(2, 1);
+    fixture
+        .call(fixture.update_request(filtered(&["b", "c"], &[])))
+        .unwrap();
+    assert_eq!(fixture.queues(), "a:2 Leased 0, b:3 Leased 0");
+    assert!(fixture.end(&leases[0], LeaseAction::Nack));
+    assert_eq!(fixture.queues(), "b:3 Leased 0");
+    assert!(fixture.end(&leases[1], LeaseAction::Ack));
+    fixture.append("a b c");
+    assert_eq!(format_leases(&fixture.pull(10, 10)), "b:5 c:6");
 }
 
 #[test]
 fn the_number_of_consumers_is_limited_for_an_owner_and_for_the_cluster() {
-    let mut rig = Rig::new(Limits::default());
-    rig.caller.consumes_all = true;
+    let mut fixture = ConsumerFixture::new(ConsumerLimits::default());
+    fixture.caller.consumes_all = true;
     for (is_admin, numbers) in [(false, 0..32), (true, 32..128)] {
-        rig.caller.admin = is_admin;
+        fixture.caller.admin = is_admin;
         for number in numbers {
-            rig.name = number.to_string();
-            rig.declare(defaults()).unwrap();
+            fixture.name = number.to_string();
+            fixture.declare(defaults()).unwrap();
         }
-        assert_eq!(outcome(rig.declare(defaults())), "OK");
-        rig.name = "more".into();
-        assert_eq!(outcome(rig.declare(defaults())), "TOO_MANY_CONSUMERS");
+        assert_eq!(outcome(fixture.declare(defaults())), "OK");
+        fixture.name = "more".into();
+        assert_eq!(outcome(fixture.declare(defaults())), "TOO_MANY_CONSUMERS");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raftlog_consumers::{Call, CallId, Refusal, Request, Response, start_of};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Request, Response, start_of};
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall};
@@ -25,10 +25,11 @@ const EPOCH_WAIT: Duration = Duration::from_secs(1);
 const START_WAIT: Duration = Duration::from_secs(8);
 /// Maximum time that a scrape waits for the status of consumers.
 const SCRAPE_WAIT: Duration = Duration::from_secs(2);
-const START_LOOKUP_FAILED: Refusal =
-    Refusal::Busy("the operation to start with cannot be looked up now: try again");
-const START_DAMAGED: Refusal =
-    Refusal::Busy("the search for the operation to start with needs a damaged chunk: see 'raftctl explain'");
+const START_LOOKUP_FAILED: ConsumerRejection =
+    ConsumerRejection::Busy("the operation to start with cannot be looked up now: try again");
+const START_DAMAGED: ConsumerRejection = ConsumerRejection::Busy(
+    "the search for the operation to start with needs a damaged chunk: see 'raftctl explain'",
+);
 
 impl ConsumerRuntime {
     /// Serves a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
@@ -39,7 +40,7 @@ impl ConsumerRuntime {
         request: Request,
         commit: OperationIndex,
         before_start: Option<OperationIndex>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, ConsumerRejection> {
         let actions = AckActionCounts::of(&request);
         let mut call = new_call(caller, request, commit);
         // A start is looked up only if the core asks for it, which it does at most once. Most declarations find that their consumer
@@ -81,8 +82,8 @@ impl ConsumerRuntime {
         self.metrics.publish(consumers.unwrap_or_default(), clock::wall());
     }
 
-    pub(super) fn next_call(&self) -> CallId {
-        CallId(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
+    pub(super) fn next_call(&self) -> ConsumerCallId {
+        ConsumerCallId(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Waits briefly for an epoch. If none begins in time, the core rejects the call.
@@ -101,10 +102,11 @@ impl ConsumerRuntime {
     }
 
     /// Sends a call to the task, and waits for its reply.
-    async fn call_core(&self, call: Box<Call>) -> Result<ConsumerTaskReply, Refusal> {
+    async fn call_core(&self, call: Box<ConsumerApiCall>) -> Result<ConsumerTaskReply, ConsumerRejection> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
-        let slot =
-            slot.map_err(|_| Refusal::Busy("too many calls about consumers are arriving: try again later"))?;
+        let slot = slot.map_err(|_| {
+            ConsumerRejection::Busy("too many calls about consumers are arriving: try again later")
+        })?;
         self.await_epoch().await;
         let id = self.next_call();
         let (reply, replied) = oneshot::channel();
@@ -121,16 +123,16 @@ impl ConsumerRuntime {
         ));
         let reply = replied.await;
         cancel.disarm();
-        reply.map_err(|_task_has_ended| Refusal::NotLeading)
+        reply.map_err(|_task_has_ended| ConsumerRejection::NotLeading)
     }
 
     /// Finds the index of a call's start: the first operation at or after a time, or for "first" the oldest that any member keeps. A
     /// redelivery names its index, which only has to be kept.
     async fn look_up_start(
         &self,
-        call: &Call,
+        call: &ConsumerApiCall,
         before_start: Option<OperationIndex>,
-    ) -> Result<OperationIndex, Refusal> {
+    ) -> Result<OperationIndex, ConsumerRejection> {
         if let Request::Redeliver(request) = &call.request {
             return self.check_retained(OperationIndex(request.from_index)).await;
         }
@@ -148,7 +150,7 @@ impl ConsumerRuntime {
             Err(LogQueryError::Gone { first }) if time.is_none() || Some(first - 1) <= before_start => {
                 Ok(first)
             }
-            Err(LogQueryError::Gone { first }) => Err(Refusal::OutOfRange {
+            Err(LogQueryError::Gone { first }) => Err(ConsumerRejection::OutOfRange {
                 from: first - 1,
                 first,
             }),
@@ -158,17 +160,17 @@ impl ConsumerRuntime {
     }
 
     /// Checks that a member keeps the committed operation with which a redelivery begins.
-    async fn check_retained(&self, index: OperationIndex) -> Result<OperationIndex, Refusal> {
+    async fn check_retained(&self, index: OperationIndex) -> Result<OperationIndex, ConsumerRejection> {
         match self.history.find(index).await {
             Ok(()) => Ok(index),
-            Err(LogQueryError::Gone { first }) => Err(Refusal::NotKept(first)),
+            Err(LogQueryError::Gone { first }) => Err(ConsumerRejection::NotRetained(first)),
             Err(LogQueryError::Damaged) => Err(START_DAMAGED),
             Err(LogQueryError::Failed) => Err(START_LOOKUP_FAILED),
         }
     }
 
     /// Fills in `retention_used`, which only the log knows.
-    async fn add_retention(&self, response: &mut Response) -> Result<(), Refusal> {
+    async fn add_retention(&self, response: &mut Response) -> Result<(), ConsumerRejection> {
         let consumers = match response {
             Response::Declare(v1::DeclareConsumerResponse { consumer, .. })
             | Response::Get(v1::GetConsumerResponse { consumer })
@@ -187,7 +189,10 @@ impl ConsumerRuntime {
             return Ok(());
         }
         let used = self.handle.retention_used(oldest).await;
-        for (status, used) in behind.into_iter().zip(used.map_err(|_| Refusal::NotLeading)?) {
+        for (status, used) in behind
+            .into_iter()
+            .zip(used.map_err(|_| ConsumerRejection::NotLeading)?)
+        {
             status.retention_used = if status.stalled() == ConsumerStall::OutOfRange {
                 1.0
             } else {
@@ -216,8 +221,12 @@ fn oldest_needed(consumer: &v1::Consumer, now: UnixMicros) -> Option<(OperationI
     Some((OperationIndex(index), age))
 }
 
-pub(super) fn new_call(caller: ConsumerCaller, request: Request, commit: OperationIndex) -> Box<Call> {
-    Box::new(Call {
+pub(super) fn new_call(
+    caller: ConsumerCaller,
+    request: Request,
+    commit: OperationIndex,
+) -> Box<ConsumerApiCall> {
+    Box::new(ConsumerApiCall {
         caller,
         request,
         commit,

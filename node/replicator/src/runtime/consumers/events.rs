@@ -2,7 +2,7 @@
 //!
 //! A client may go away at any moment. The types here clean up when they are dropped, so that no lease stays with such a client.
 
-use raftlog_consumers::{Call, CallId, Refusal, Response};
+use raftlog_consumers::{ConsumerApiCall, ConsumerCallId, ConsumerRejection, Response};
 use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint, ReplicatorProgress};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -17,9 +17,14 @@ pub(super) enum ConsumerTaskEvent {
     /// A message of the node.
     Control(ConsumersControl, OwnedSemaphorePermit),
     /// The call of a client.
-    Call(CallId, Box<Call>, ConsumerCallResponder, OwnedSemaphorePermit),
+    Call(
+        ConsumerCallId,
+        Box<ConsumerApiCall>,
+        ConsumerCallResponder,
+        OwnedSemaphorePermit,
+    ),
     /// The client of a pull has disconnected before the response.
-    Cancel(CallId),
+    Cancel(ConsumerCallId),
     /// The client of a pull has disconnected after the core has responded. The request releases the leases of that response.
     Release(v1::AcknowledgeRequest),
     /// The process is about to end. The sender is told once waiting would store nothing more.
@@ -47,14 +52,14 @@ pub(super) struct ConsumerCallResponder {
 pub(super) enum ConsumerTaskReply {
     Response(Box<ResponseInTransit>),
     /// The core has returned the call, because it needs [`ConsumerApiCall::start`].
-    StartNeeded(Box<Call>),
+    StartNeeded(Box<ConsumerApiCall>),
 }
 
 /// A response on its way from the task to its call. If it is dropped before it is taken, its leases are released.
 #[derive(Debug)]
 pub(super) struct ResponseInTransit {
     /// `None` once it was taken.
-    result: Option<Result<Response, Refusal>>,
+    result: Option<Result<Response, ConsumerRejection>>,
     /// If the call is a pull: the name of the consumer, and the way to release the leases.
     pulled: Option<(String, ConsumerEventSender)>,
 }
@@ -62,11 +67,11 @@ pub(super) struct ResponseInTransit {
 /// Cancels a pull if it is dropped before [`PullCancelGuard::disarm`].
 pub(super) struct PullCancelGuard<'a> {
     events: &'a ConsumerEventSender,
-    pull: Option<CallId>,
+    pull: Option<ConsumerCallId>,
 }
 
 impl ConsumerCallResponder {
-    pub(super) fn respond(self, result: Result<Response, Refusal>, events: &ConsumerEventSender) {
+    pub(super) fn respond(self, result: Result<Response, ConsumerRejection>, events: &ConsumerEventSender) {
         let answer = ResponseInTransit {
             result: Some(result),
             pulled: self.pulled.map(|name| (name, events.clone())),
@@ -75,14 +80,14 @@ impl ConsumerCallResponder {
         let _ = self.reply.send(ConsumerTaskReply::Response(Box::new(answer)));
     }
 
-    pub(super) fn request_start(self, call: Box<Call>) {
+    pub(super) fn request_start(self, call: Box<ConsumerApiCall>) {
         // If the client has gone, nothing is left to do, because the core has changed nothing.
         let _ = self.reply.send(ConsumerTaskReply::StartNeeded(call));
     }
 }
 
 impl ResponseInTransit {
-    pub(super) fn take(mut self) -> Result<Response, Refusal> {
+    pub(super) fn take(mut self) -> Result<Response, ConsumerRejection> {
         self.result.take().expect("an answer is taken once")
     }
 }
@@ -106,7 +111,7 @@ impl Drop for ResponseInTransit {
 
 impl<'a> PullCancelGuard<'a> {
     /// `pull` is `None` if the call is not a pull. Such a call is never cancelled.
-    pub(super) fn new(events: &'a ConsumerEventSender, pull: Option<CallId>) -> Self {
+    pub(super) fn new(events: &'a ConsumerEventSender, pull: Option<ConsumerCallId>) -> Self {
         Self { events, pull }
     }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
-use raftlog_consumers::{Found, Purpose, Read, Selection, weight};
+use raftlog_consumers::{
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
+};
 use raftlog_history::committed::ReadError;
 use raftlog_history::reader::{Collector, Cursor, OperationReader, logged};
 use raftlog_history::subjects::Filter;
@@ -70,7 +72,7 @@ impl From<ReadError> for LogQueryError {
 
 /// Collects the selected operations for one result. A tombstone is done, so it is never selected.
 struct SelectionCollector<'a> {
-    selection: &'a Selection,
+    selection: &'a SubjectSelection,
     operations: Vec<LoggedOperation>,
     bytes_left: usize,
 }
@@ -116,9 +118,9 @@ impl ConsumerHistoryReader {
     }
 
     /// Carries out a read of the core.
-    pub(super) async fn read(&self, read: Read) -> Found {
+    pub(super) async fn read(&self, read: ConsumerReadRequest) -> ConsumerReadResult {
         let kind = match read.purpose {
-            Purpose::Count(_) | Purpose::CountDue(..) => LogQueryKind::Count,
+            ConsumerReadPurpose::Count(_) | ConsumerReadPurpose::CountDue(..) => LogQueryKind::Count,
             _ => LogQueryKind::Operations(read.bytes_max),
         };
         let request = ConsumerLogQuery {
@@ -127,14 +129,16 @@ impl ConsumerHistoryReader {
             to: read.to.unwrap_or(OperationIndex::MAX),
             kind,
         };
-        let operations = |part: LogQueryResponse| Found::Operations {
+        let operations = |part: LogQueryResponse| ConsumerReadResult::Operations {
             operations: part.operations,
             through: part.through,
         };
-        let found = if let Purpose::CountDue(_, due_through) = read.purpose {
+        let found = if let ConsumerReadPurpose::CountDue(_, due_through) = read.purpose {
             self.count_due(request, due_through).await
         } else if let LogQueryKind::Count = kind {
-            self.count_without_tombstones(request).await.map(Found::Count)
+            self.count_without_tombstones(request)
+                .await
+                .map(ConsumerReadResult::Count)
         } else if read.to.is_some() {
             self.query(&request).await.map(operations)
         } else {
@@ -142,9 +146,9 @@ impl ConsumerHistoryReader {
             self.query_members_if_gone(own, &request).await.map(operations)
         };
         found.unwrap_or_else(|missing| match missing {
-            LogQueryError::Gone { first } => Found::Gone { first },
-            LogQueryError::Damaged => Found::Damaged,
-            LogQueryError::Failed => Found::Failed,
+            LogQueryError::Gone { first } => ConsumerReadResult::Gone { first },
+            LogQueryError::Damaged => ConsumerReadResult::Damaged,
+            LogQueryError::Failed => ConsumerReadResult::Failed,
         })
     }
 
@@ -155,7 +159,7 @@ impl ConsumerHistoryReader {
         commit: OperationIndex,
     ) -> Result<OperationIndex, LogQueryError> {
         let request = ConsumerLogQuery {
-            selection: Selection::Filter(Arc::default()),
+            selection: SubjectSelection::Filter(Arc::default()),
             from: OperationIndex(1),
             to: commit,
             kind: LogQueryKind::Since(time),
@@ -166,7 +170,7 @@ impl ConsumerHistoryReader {
     /// Succeeds if any member keeps this committed operation.
     pub(super) async fn find(&self, index: OperationIndex) -> Result<(), LogQueryError> {
         let request = ConsumerLogQuery {
-            selection: Selection::Filter(Arc::default()),
+            selection: SubjectSelection::Filter(Arc::default()),
             from: index,
             to: index,
             kind: LogQueryKind::Operations(WEIGHT_MIN),
@@ -210,7 +214,7 @@ impl ConsumerHistoryReader {
         &self,
         request: ConsumerLogQuery,
         due_through: UnixMicros,
-    ) -> Result<Found, LogQueryError> {
+    ) -> Result<ConsumerReadResult, LogQueryError> {
         let later = UnixMicros(due_through.0.saturating_add(1));
         let first_scheduled = match self.first_since(later, request.to).await {
             // No operation that is kept is due.
@@ -224,7 +228,7 @@ impl ConsumerHistoryReader {
                 ..request
             })
             .await?;
-        Ok(Found::Due { count, through })
+        Ok(ConsumerReadResult::Due { count, through })
     }
 
     async fn count_without_tombstones(&self, request: ConsumerLogQuery) -> Result<u64, LogQueryError> {
@@ -393,9 +397,9 @@ impl ConsumerHistoryReader {
         let filter = match (filter, &request.selection) {
             (Some(filter), _) => Some(filter),
             // The selection is the operations without a subject, so all that have one are unselected.
-            (None, Selection::Subject(_)) => None,
+            (None, SubjectSelection::Subject(_)) => None,
             // An empty filter selects everything but the reserved subjects.
-            (None, Selection::Filter(_)) => Filter::new(&[], &["$".into()]).expect("a valid prefix"),
+            (None, SubjectSelection::Filter(_)) => Filter::new(&[], &["$".into()]).expect("a valid prefix"),
         };
         let (matches, through) = self
             .reader
@@ -411,11 +415,11 @@ impl ConsumerHistoryReader {
 }
 
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-fn filter_of(selection: &Selection) -> Result<Option<Filter>, LogQueryError> {
+fn filter_of(selection: &SubjectSelection) -> Result<Option<Filter>, LogQueryError> {
     let filter = match selection {
-        Selection::Filter(filter) => Filter::new(&filter.subjects, &filter.prefixes),
-        Selection::Subject(subject) if subject.is_empty() => Ok(None),
-        Selection::Subject(subject) => Filter::new(&[subject.to_string()], &[]),
+        SubjectSelection::Filter(filter) => Filter::new(&filter.subjects, &filter.prefixes),
+        SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),
+        SubjectSelection::Subject(subject) => Filter::new(&[subject.to_string()], &[]),
     };
     filter.map_err(|_| LogQueryError::Failed)
 }

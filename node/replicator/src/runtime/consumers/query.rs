@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use raftlog_consumers::Selection;
+use raftlog_consumers::SubjectSelection;
 use raftlog_proto::v1::{self, LoggedOperation, history_question};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -14,7 +14,7 @@ const SENT_BYTES_MAX: u32 = 1 << 20;
 /// A query about the committed operations from `from` to `to`.
 #[derive(Debug, Clone)]
 pub(super) struct ConsumerLogQuery {
-    pub(super) selection: Selection,
+    pub(super) selection: SubjectSelection,
     pub(super) from: OperationIndex,
     pub(super) to: OperationIndex,
     pub(super) kind: LogQueryKind,
@@ -43,8 +43,8 @@ pub(super) struct LogQueryResponse {
 impl ConsumerLogQuery {
     pub(super) fn encode(&self) -> v1::HistoryQuestion {
         let selection = match &self.selection {
-            Selection::Filter(filter) => history_question::Selection::Filter((**filter).clone()),
-            Selection::Subject(subject) => history_question::Selection::Subject(subject.to_string()),
+            SubjectSelection::Filter(filter) => history_question::Selection::Filter((**filter).clone()),
+            SubjectSelection::Subject(subject) => history_question::Selection::Subject(subject.to_string()),
         };
         let kind = match self.kind {
             LogQueryKind::Operations(bytes) => {
@@ -64,8 +64,8 @@ impl ConsumerLogQuery {
     /// Returns `None` if the query is invalid.
     pub(super) fn decode(request: v1::HistoryQuestion) -> Option<Self> {
         let selection = match request.selection? {
-            history_question::Selection::Filter(filter) => Selection::Filter(Arc::new(filter)),
-            history_question::Selection::Subject(subject) => Selection::Subject(subject.into()),
+            history_question::Selection::Filter(filter) => SubjectSelection::Filter(Arc::new(filter)),
+            history_question::Selection::Subject(subject) => SubjectSelection::Subject(subject.into()),
         };
         let kind = match request.wanted? {
             history_question::Wanted::OperationsBytes(bytes) => {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raftlog_consumers::{
-    CallId, ConsumerCore, Effect, Found, Generation, Intake, Limits, Purpose, Read, Request, Response,
+    CallAdmission, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerGeneration, ConsumerLimits,
+    ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, Request, Response,
 };
 use raftlog_planted::Planted;
 use raftlog_process::clock;
@@ -28,7 +29,7 @@ use super::{ConsumerRuntime, EpochState};
 const BATCH_EVENTS: usize = 4_096;
 
 /// The generation of a read, and its number.
-type ConsumerReadId = (Generation, u64);
+type ConsumerReadId = (ConsumerGeneration, u64);
 
 pub(super) struct ConsumerTask {
     node: NodeNumber,
@@ -36,11 +37,11 @@ pub(super) struct ConsumerTask {
     shared: Arc<ConsumerRuntime>,
     stream: Option<NodeStreamSenders>,
     /// The calls that the core has accepted, and not responded to yet.
-    responders: HashMap<CallId, ConsumerCallResponder>,
+    responders: HashMap<ConsumerCallId, ConsumerCallResponder>,
     /// The reads whose results are needed. The core has at most a dozen for each consumer.
-    reads: BTreeMap<ConsumerReadId, (Read, AbortHandle)>,
+    reads: BTreeMap<ConsumerReadId, (ConsumerReadRequest, AbortHandle)>,
     /// The tasks that carry out the reads.
-    reading: JoinSet<(ConsumerReadId, Found)>,
+    reading: JoinSet<(ConsumerReadId, ConsumerReadResult)>,
     last_read: u64,
     /// A part of the next table was invalid, so no epoch must begin from the other parts.
     is_table_invalid: bool,
@@ -54,7 +55,7 @@ impl ConsumerTask {
     pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
-            core: ConsumerCore::new(Limits::default(), Planted::default(), rand::random()),
+            core: ConsumerCore::new(ConsumerLimits::default(), Planted::default(), rand::random()),
             shared,
             stream: None,
             responders: HashMap::new(),
@@ -125,8 +126,8 @@ impl ConsumerTask {
             ConsumerTaskEvent::Control(control, _slot) => self.control(control),
             ConsumerTaskEvent::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call)
             {
-                Intake::Taken => _ = self.responders.insert(id, caller),
-                Intake::StartNeeded(call) => caller.request_start(call),
+                CallAdmission::Accepted => _ = self.responders.insert(id, caller),
+                CallAdmission::StartNeeded(call) => caller.request_start(call),
             },
             ConsumerTaskEvent::Release(request) => {
                 // The call has no responder, so its response is discarded. An acknowledgement needs no commit index.
@@ -180,11 +181,11 @@ impl ConsumerTask {
         }
     }
 
-    fn handle_read_result(&mut self, result: Result<(ConsumerReadId, Found), JoinError>) {
+    fn handle_read_result(&mut self, result: Result<(ConsumerReadId, ConsumerReadResult), JoinError>) {
         match result.map_err(JoinError::try_into_panic) {
             Ok((id, found)) => {
                 if let Some((read, _)) = self.reads.remove(&id) {
-                    self.core.found(clock::now(), &read, found);
+                    self.core.read_completed(clock::now(), &read, found);
                 }
             }
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -192,9 +193,9 @@ impl ConsumerTask {
         }
     }
 
-    fn run_effect(&mut self, effect: Effect) {
+    fn run_effect(&mut self, effect: ConsumerEffect) {
         match effect {
-            Effect::Answer(id, response) => {
+            ConsumerEffect::Respond(id, response) => {
                 if let Ok(Response::Pull(pulled)) = &response {
                     let operations = pulled.leases.iter().map(|lease| lease.operations.len() as u64);
                     self.shared.metrics.totals.leased.inc_by(operations.sum());
@@ -203,10 +204,10 @@ impl ConsumerTask {
                     caller.respond(response, &self.shared.events);
                 }
             }
-            Effect::Read(read) => {
-                if read.purpose == Purpose::Scan {
+            ConsumerEffect::Read(read) => {
+                if read.purpose == ConsumerReadPurpose::Scan {
                     // A scan replaces the previous scan of its generation.
-                    self.abort_reads(read.generation, |read| read.purpose == Purpose::Scan);
+                    self.abort_reads(read.generation, |read| read.purpose == ConsumerReadPurpose::Scan);
                 }
                 self.last_read += 1;
                 let id = (read.generation, self.last_read);
@@ -215,15 +216,15 @@ impl ConsumerTask {
                 let task = self.reading.spawn(async move { (id, history.read(asked).await) });
                 self.reads.insert(id, (read, task));
             }
-            Effect::Forget(generation) => self.abort_reads(generation, |_| true),
-            Effect::Narrowed { consumer, queues } => warn!(
+            ConsumerEffect::CancelReads(generation) => self.abort_reads(generation, |_| true),
+            ConsumerEffect::FilterNarrowed { consumer, queues } => warn!(
                 %consumer,
                 queues,
                 "Node {}: consumer {consumer} has lost subjects or prefixes by an update, and has given up {queues} queues with pending \
                  operations; to deliver those, widen the filter again and reset the consumer",
                 self.node
             ),
-            Effect::Checkpoint(checkpoint) => {
+            ConsumerEffect::Checkpoint(checkpoint) => {
                 if let Some(stream) = &self.stream {
                     stream.checkpoint.send_replace(Some(checkpoint));
                     self.shared.metrics.totals.checkpoints.inc();
@@ -232,7 +233,11 @@ impl ConsumerTask {
         }
     }
 
-    fn abort_reads(&mut self, generation: Generation, is_needless: impl Fn(&Read) -> bool) {
+    fn abort_reads(
+        &mut self,
+        generation: ConsumerGeneration,
+        is_needless: impl Fn(&ConsumerReadRequest) -> bool,
+    ) {
         let all: RangeInclusive<ConsumerReadId> = (generation, 0)..=(generation, u64::MAX);
         for (_, (_, task)) in self.reads.extract_if(all, |_, (read, _)| is_needless(read)) {
             task.abort();
@@ -245,7 +250,7 @@ impl ConsumerTask {
         metrics.cached_bytes.set(gauge_value(self.core.cached_bytes()));
         metrics.calls.set(gauge_value(self.responders.len()));
         metrics.reads.set(gauge_value(self.reads.len()));
-        let is_awaited = self.core.is_awaited();
+        let is_awaited = self.core.has_waiting_clients();
         let was_awaited = self.shared.has_waiting_clients.swap(is_awaited, Ordering::AcqRel);
         if is_awaited != was_awaited
             && let Some(stream) = &self.stream

@@ -68,30 +68,32 @@ pub(in crate::runtime) fn rejected(rejection: &NodeStreamRejection) -> tonic::St
 }
 
 /// The status of a call about consumers that has failed.
-pub(in crate::runtime) fn consumer_rejected(rejection: &raftlog_consumers::Refusal) -> tonic::Status {
-    use raftlog_consumers::Refusal;
+pub(in crate::runtime) fn consumer_rejected(
+    rejection: &raftlog_consumers::ConsumerRejection,
+) -> tonic::Status {
+    use raftlog_consumers::ConsumerRejection;
     let code = match rejection {
-        Refusal::Invalid(_) => Code::InvalidArgument,
-        Refusal::Forbidden(_) => Code::PermissionDenied,
-        Refusal::OutsidePrefixes(outside) => {
+        ConsumerRejection::Invalid(_) => Code::InvalidArgument,
+        ConsumerRejection::Forbidden(_) => Code::PermissionDenied,
+        ConsumerRejection::OutsidePrefixes(outside) => {
             let mut rejected = status(Code::PermissionDenied, rejection.reason(), rejection.to_string());
             let lines = BinaryMetadataValue::from_bytes(outside.join("\n").as_bytes());
             rejected.metadata_mut().insert_bin(OUTSIDE_PREFIXES, lines);
             return rejected;
         }
-        Refusal::NoSuchConsumer(_) => Code::NotFound,
-        Refusal::OtherOrder(_)
-        | Refusal::OtherFilter(_)
-        | Refusal::TooManyConsumers(..)
-        | Refusal::LongerDelay(_)
-        | Refusal::TooManyQueues(_)
-        | Refusal::FeatureUnavailable(_) => Code::FailedPrecondition,
-        Refusal::Busy(_) => Code::ResourceExhausted,
-        Refusal::OutOfRange { first, .. } | Refusal::NotKept(first) => {
+        ConsumerRejection::NoSuchConsumer(_) => Code::NotFound,
+        ConsumerRejection::OrderMismatch(_)
+        | ConsumerRejection::FilterMismatch(_)
+        | ConsumerRejection::TooManyConsumers(..)
+        | ConsumerRejection::LongerDelay(_)
+        | ConsumerRejection::TooManyQueues(_)
+        | ConsumerRejection::FeatureUnavailable(_) => Code::FailedPrecondition,
+        ConsumerRejection::Busy(_) => Code::ResourceExhausted,
+        ConsumerRejection::OutOfRange { first, .. } | ConsumerRejection::NotRetained(first) => {
             return no_longer_held(first.0, rejection.to_string());
         }
-        Refusal::NotLeading => Code::Unavailable,
-        Refusal::LeadershipLost => Code::Aborted,
+        ConsumerRejection::NotLeading => Code::Unavailable,
+        ConsumerRejection::LeadershipLost => Code::Aborted,
     };
     status(code, rejection.reason(), rejection.to_string())
 }

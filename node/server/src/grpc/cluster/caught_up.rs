@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raftlog_consumers::stored::{self, Stored};
+use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::TakenSnapshot;
 use raftlog_proto::v1::HistoryQuestion;
 use raftlog_proto::v1::history_question::{Selection, Wanted};
@@ -45,7 +45,7 @@ pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &MemberHistory)
 }
 
 /// Whether it is certain that no operation after the position up to `last` matches.
-async fn has_no_match(consumer: &Stored, last: OperationIndex, history: &MemberHistory) -> bool {
+async fn has_no_match(consumer: &StoredConsumer, last: OperationIndex, history: &MemberHistory) -> bool {
     let mut question = HistoryQuestion {
         from_index: consumer.position.0 + 1,
         to_index: last.0,

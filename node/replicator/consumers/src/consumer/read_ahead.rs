@@ -10,13 +10,13 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::budget::SCHEDULED_BYTES;
-use super::queue::Cached;
+use super::queue::CachedOperation;
 use crate::read::weight;
-use crate::settings::Settings;
+use crate::settings::ValidatedConsumerSettings;
 
 #[derive(Debug, Default)]
-pub(super) struct Ahead {
-    operations: VecDeque<Cached>,
+pub(super) struct ReadAheadBuffer {
+    operations: VecDeque<CachedOperation>,
     /// The number of `operations` of each queue.
     by_queue: BTreeMap<Arc<str>, usize>,
     /// The weight of `operations`.
@@ -24,17 +24,17 @@ pub(super) struct Ahead {
     /// `operations` has all matches from the position up to this index.
     pub(super) scanned: OperationIndex,
     /// The number of matches that scans have found up to `scanned`, including those that the position has passed since.
-    pub(super) seen: u64,
+    pub(super) match_count: u64,
     /// The first matches after `scanned`, if they are not due. They are all matches up to `scheduled_through`.
     scheduled: VecDeque<LoggedOperation>,
     scheduled_through: OperationIndex,
     /// The weight of `scheduled`.
     pub(super) scheduled_bytes: usize,
     /// The last scan has found a scheduled match, so the next is likely to.
-    pub(super) is_at_schedule: bool,
+    pub(super) last_scan_hit_scheduled: bool,
 }
 
-impl Ahead {
+impl ReadAheadBuffer {
     /// Begins at a position, with nothing scanned after it.
     pub(super) fn after(position: OperationIndex) -> Self {
         Self {
@@ -48,7 +48,7 @@ impl Ahead {
         self.first().map_or(self.scanned, |first| first.index() - 1)
     }
 
-    pub(super) fn first(&self) -> Option<&Cached> {
+    pub(super) fn first(&self) -> Option<&CachedOperation> {
         self.operations.front()
     }
 
@@ -61,8 +61,8 @@ impl Ahead {
         self.by_queue.len()
     }
 
-    /// Whether the queue of the first operation has another.
-    pub(super) fn first_recurs(&self) -> bool {
+    /// Whether the buffer has a second operation for the queue of its first operation.
+    pub(super) fn first_queue_recurs(&self) -> bool {
         let count = self.first().and_then(|first| self.by_queue.get(&first.queue));
         count.is_some_and(|count| *count > 1)
     }
@@ -88,7 +88,7 @@ impl Ahead {
         operations: Vec<LoggedOperation>,
         through: OperationIndex,
         due_through: UnixMicros,
-        settings: &Settings,
+        settings: &ValidatedConsumerSettings,
     ) {
         assert!(self.scheduled.is_empty(), "no scan passes a scheduled match");
         self.scheduled_through = through;
@@ -103,12 +103,12 @@ impl Ahead {
                 break;
             }
         }
-        self.is_at_schedule = !self.scheduled.is_empty();
+        self.last_scan_hit_scheduled = !self.scheduled.is_empty();
         self.scanned = self.before_scheduled();
     }
 
-    /// Takes over the scheduled matches that have become due.
-    pub(super) fn release(&mut self, due_through: UnixMicros, settings: &Settings) {
+    /// Moves the scheduled matches that have become due into `operations`.
+    pub(super) fn release(&mut self, due_through: UnixMicros, settings: &ValidatedConsumerSettings) {
         while let Some(operation) = self
             .scheduled
             .pop_front_if(|first| first.time_micros <= due_through.0)
@@ -124,7 +124,7 @@ impl Ahead {
             .map_or(self.scheduled_through, |(index, _)| index - 1)
     }
 
-    fn push(&mut self, operation: LoggedOperation, settings: &Settings) {
+    fn push(&mut self, operation: LoggedOperation, settings: &ValidatedConsumerSettings) {
         let subject = settings.queue_of(&operation.subject);
         let queue = self
             .by_queue
@@ -133,8 +133,8 @@ impl Ahead {
         *self.by_queue.entry(Arc::clone(&queue)).or_default() += 1;
         let weight = weight(&operation);
         self.bytes += weight;
-        self.seen += 1;
-        self.operations.push_back(Cached {
+        self.match_count += 1;
+        self.operations.push_back(CachedOperation {
             operation,
             weight,
             queue,
@@ -142,7 +142,7 @@ impl Ahead {
     }
 
     /// Moves the position past the first operation.
-    pub(super) fn pop(&mut self) -> Option<Cached> {
+    pub(super) fn pop(&mut self) -> Option<CachedOperation> {
         let first = self.operations.pop_front()?;
         self.bytes -= first.weight;
         match self.by_queue.get_mut(&first.queue) {
@@ -155,7 +155,7 @@ impl Ahead {
     /// Forgets the operations, so that they are read again.
     pub(super) fn clear(&mut self) {
         *self = Self {
-            seen: self.seen - self.count(),
+            match_count: self.match_count - self.count(),
             ..Self::after(self.position())
         };
     }
