@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::attributes::Attributes;
 use raftlog_application::entry::running_hash;
-use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
+use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorRequest};
 use raftlog_history::{LogConfig, OperationRecord, Retention};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
@@ -233,10 +233,10 @@ impl Rig {
             for effect in effects {
                 match effect {
                     ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                    ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
+                    ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                         self.executing.push_back(run.operations)
                     }
-                    ReplicatorCoreEffect::Executor(Order::Revoke) => self.taken_back = true,
+                    ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.taken_back = true,
                     ReplicatorCoreEffect::Fatal(_)
                     | ReplicatorCoreEffect::Quarantine { .. }
                     | ReplicatorCoreEffect::Stopped => return false,

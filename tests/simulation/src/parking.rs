@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_executors::scheduler::Takeover;
+use raftlog_executors::scheduler::SchedulerTakeover;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 
 use crate::verdict::{Verdict, demand};
@@ -56,7 +56,7 @@ impl Book {
     pub(crate) fn taken_over(
         &self,
         node: NodeNumber,
-        takeover: &Takeover,
+        takeover: &SchedulerTakeover,
         term: Option<Term>,
         executed: OperationIndex,
     ) -> Verdict {

@@ -22,7 +22,7 @@ pub enum ExecuteOn {
     Leader,
 }
 
-/// Settings of [`Execution`](crate::Execution) and [`Parking`](crate::Parking).
+/// Settings of [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`](crate::ParkingCore).
 #[derive(Debug, Clone)]
 pub struct ExecutionConfig {
     /// The replicator's own node.
@@ -32,7 +32,7 @@ pub struct ExecutionConfig {
     /// Whether every replicator executes, or only the leader's. An executor with its own state always runs
     /// next to every node.
     pub execute_on: ExecuteOn,
-    /// The executor parks operations that it gives up.
+    /// The executor parks operations that fail permanently.
     pub parks: bool,
     /// The limit for the weight of outstanding operations. The executor gets another run only if a run of the maximum size would fit. A
     /// state machine gets the rest of a submission regardless.

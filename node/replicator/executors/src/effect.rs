@@ -1,4 +1,4 @@
-//! The inputs and outputs of [`Execution`](crate::Execution) and [`Parking`](crate::Parking).
+//! The inputs and outputs of [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`](crate::ParkingCore).
 
 use std::fmt;
 
@@ -12,7 +12,9 @@ use raftlog_storage::{FileName, Op, OpId};
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
-use crate::scheduler::{Command, CommandId, Refused, Report, Takeover};
+use crate::scheduler::{
+    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, SchedulerReport, SchedulerTakeover,
+};
 use crate::snapshot_header::STATE_HEADER_BYTES;
 
 /// An action for the caller.
@@ -22,61 +24,61 @@ pub enum ExecutionEffect {
     Disk(OpId, Op),
     /// Send the node the parked set. Only the latest matters.
     Parking(ReplicatorStreamId, ParkedSetReport),
-    /// Pass this on to the executor.
-    Order(Order),
+    /// Send this request to the executor.
+    Request(ExecutorRequest),
     /// Print this line.
     Notice(ExecutionNotice),
 }
 
 /// Takes effects in the order in which they arise, among those of the caller.
-pub trait Effects {
+pub trait ExecutionEffectSink {
     /// Adds an effect.
     fn push(&mut self, effect: ExecutionEffect);
 
-    /// Adds an order for the executor.
-    fn order(&mut self, order: Order) {
-        self.push(ExecutionEffect::Order(order));
+    /// Adds a request to the executor.
+    fn request(&mut self, order: ExecutorRequest) {
+        self.push(ExecutionEffect::Request(order));
     }
 }
 
-impl<E: From<ExecutionEffect>> Effects for Vec<E> {
+impl<E: From<ExecutionEffect>> ExecutionEffectSink for Vec<E> {
     fn push(&mut self, effect: ExecutionEffect) {
         Vec::push(self, effect.into());
     }
 }
 
-/// An order for the executor.
+/// A request of the core to the executor.
 #[derive(Debug)]
-pub enum Order {
+pub enum ExecutorRequest {
     /// Execute these operations, in order and one at a time. [`ExecutorEvent::Executed`]
     /// reports them.
-    Execute(Run),
-    /// Revoke every operation that [`Order::Execute`] handed out and that is not executed: the executor
+    Execute(OperationRun),
+    /// Revoke every operation that [`ExecutorRequest::Execute`] handed out and that is not executed: the executor
     /// begins none of them, and aborts the current operation where it can.
     /// [`ExecutorEvent::Released`] follows once it has released all of them.
     Revoke,
-    /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`Order::Execute`] of the epoch.
+    /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`ExecutorRequest::Execute`] of the epoch.
     TakeOver {
         /// The state that earlier epochs have left.
-        takeover: Takeover,
-        /// As in [`Run`].
+        takeover: SchedulerTakeover,
+        /// As in [`OperationRun`].
         leader_term: Option<Term>,
     },
     /// Whether the executor may park further operations.
     MayPark(bool),
-    /// The answer to [`ExecutorEvent::LoadParked`]: those of the operations that are parked.
+    /// The response to [`ExecutorEvent::LoadParked`]: those of the operations that are parked.
     Loaded(Vec<LogOperation>),
-    /// Pass a command to the executor, which answers in an [`ExecutorEvent::Report`].
+    /// Pass a command to the executor, which responds in an [`ExecutorEvent::Report`].
     Command {
         /// The ID from [`ExecutorEvent::Command`].
-        id: CommandId,
+        id: ExecutorCommandId,
         /// The command.
-        command: Command,
+        command: ExecutorAdminCommand,
     },
     /// The drops and skips of these operations are durable, so clients may learn of them.
     Decided(Vec<(OperationIndex, NotExecutedReason)>),
     /// The effect of a command on this many operations is durable, which the executor waits to hear. Or the command has failed.
-    Answer(CommandId, Result<u64, CommandError>),
+    CommandResult(ExecutorCommandId, Result<u64, ExecutorCommandError>),
     /// Reconnect the executor: [`ExecutorEvent::ExecutorDetached`] follows, and then
     /// [`ExecutorEvent::ExecutorAttached`].
     Reattach,
@@ -93,9 +95,9 @@ pub enum Order {
     },
     /// Replace the executor's state by that of a snapshot. The executor counts as disconnected until it
     /// attaches again, which it does only after it has reported the result.
-    RestoreBegin(Restore),
-    /// The next chunk of the state, never empty. [`ExecutorEvent::RestoreTaken`] answers
-    /// it, and [`ExecutorEvent::Restored`] follows the last chunk.
+    RestoreBegin(SnapshotToRestore),
+    /// The next chunk of the state, never empty. [`ExecutorEvent::RestoreTaken`] acknowledges it, and [`ExecutorEvent::Restored`] follows
+    /// the last chunk.
     RestoreChunk(Bytes),
     /// The restore is aborted: no more chunks follow.
     RestoreAbort(u64),
@@ -109,13 +111,13 @@ pub enum ExecutorEvent {
         /// Operation index.
         through: OperationIndex,
     },
-    /// Changes of the parked set, and answers to commands. [`ExecutorEvent::Executed`] follows for the executed index in the report.
-    Report(Report),
-    /// The executor needs these parked operations. [`Order::Loaded`] answers, unless its epoch ends.
+    /// Changes of the parked set, and responses to commands. [`ExecutorEvent::Executed`] follows for the executed index in the report.
+    Report(SchedulerReport),
+    /// The executor needs these parked operations. [`ExecutorRequest::Loaded`] follows, unless its epoch ends.
     LoadParked(Vec<OperationIndex>),
-    /// A command of an administrator. The driver chooses the ID and never reuses it. [`Order::Answer`] follows.
-    Command(CommandId, Command),
-    /// The executor has released everything that [`Order::Revoke`] revoked. Before
+    /// A command of an administrator. The driver chooses the ID and never reuses it. [`ExecutorRequest::CommandResult`] follows.
+    Command(ExecutorCommandId, ExecutorAdminCommand),
+    /// The executor has released everything that [`ExecutorRequest::Revoke`] revoked. Before
     /// that, it has reported which of those operations it executed.
     Released,
     /// An executor with its own state has connected.
@@ -134,7 +136,7 @@ pub enum ExecutorEvent {
     },
     /// The connected state machine reports the number of its newest output.
     Emitted(u64),
-    /// The answer to [`Order::FetchOutputs`].
+    /// The response to [`ExecutorRequest::FetchOutputs`].
     Outputs(OutputBatch),
     /// The executor has disconnected. The operations that it was given and has not reported as executed count
     /// as not executed.
@@ -148,14 +150,14 @@ pub enum ExecutorEvent {
     },
     /// The executor has taken a part of a snapshot's state.
     RestoreTaken {
-        /// The ID from [`Order::RestoreBegin`].
+        /// The ID from [`ExecutorRequest::RestoreBegin`].
         restore: u64,
         /// Size of that part.
         bytes: usize,
     },
     /// The executor has stored the whole state of the snapshot, or the restore failed.
     Restored {
-        /// The ID from [`Order::RestoreBegin`].
+        /// The ID from [`ExecutorRequest::RestoreBegin`].
         restore: u64,
         /// The error is one line for users.
         result: anyhow::Result<()>,
@@ -164,7 +166,7 @@ pub enum ExecutorEvent {
 
 /// Operations for the executor, in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Run {
+pub struct OperationRun {
     /// Never empty.
     pub operations: Vec<LogOperation>,
     /// The term that the node leads, if only the leader's replicator executes. It is sent with every call, so
@@ -174,8 +176,8 @@ pub struct Run {
 
 /// A snapshot to restore.
 #[derive(Debug, Clone, Copy)]
-pub struct Restore {
-    /// Identifies the restore in later events and orders. Never reused.
+pub struct SnapshotToRestore {
+    /// Identifies the restore in later events and requests. Never reused.
     pub id: u64,
     /// The last operation in the snapshot.
     pub position: OperationPosition,
@@ -187,7 +189,7 @@ pub struct Restore {
 
 /// The state in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotState {
+pub enum ExecutorSnapshotState {
     /// The whole state.
     Whole(Bytes),
     /// These bytes, followed by the beginning of a file in the data directory. The driver opens the file before it carries out later
@@ -209,19 +211,19 @@ pub enum SnapshotState {
     },
 }
 
-/// Why a command has no answer.
+/// Why a command has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum CommandError {
+pub enum ExecutorCommandError {
     /// It had no effect.
     #[error(transparent)]
-    Refused(Refused),
-    /// Only `http` and `exec` give operations up.
+    Rejected(ExecutorCommandRejection),
+    /// Only the executors `http` and `exec` park or skip operations.
     #[error("the executor is neither http nor exec, so it never parks, skips or stops")]
     OtherExecutor,
     /// Too many commands wait.
     #[error(transparent)]
     Busy(Busy),
-    /// The replicator has stopped executing for all meanwhile.
+    /// The replicator has meanwhile stopped executing on behalf of the cluster.
     #[error("leadership was lost before the command was durable: the outcome is unknown; repeat it")]
     LeadershipLost,
 }
@@ -231,7 +233,7 @@ pub enum CommandError {
 #[error(
     "the executor has operations up to {applied} in its state, and the log here begins with {first}: it needs a snapshot"
 )]
-pub struct NeedsState {
+pub struct ExecutorStateLostError {
     /// The last operation in its state.
     pub applied: OperationIndex,
     /// The first operation in the log, or the next if the log is empty.
@@ -242,7 +244,7 @@ pub struct NeedsState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecutionNotice {
     /// The executor's state ends with another operation than the executed index on disk.
-    ExecutorGoesOn {
+    ExecutorResumes {
         /// The replicator's node.
         node: NodeNumber,
         /// The last operation in the executor's state.
@@ -251,7 +253,7 @@ pub enum ExecutionNotice {
         before: OperationIndex,
     },
     /// The node leads, so this replicator executes on behalf of all.
-    ExecutesForAll {
+    ExecutesAsLeader {
         /// The replicator's node.
         node: NodeNumber,
         /// The term that the node leads.
@@ -273,11 +275,11 @@ pub enum ExecutionNotice {
 impl fmt::Display for ExecutionNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ExecutorGoesOn { node, after, before } => write!(
+            Self::ExecutorResumes { node, after, before } => write!(
                 f,
                 "Node {node}: its executor goes on after index {after}, which was at {before} as far as its replicator knew"
             ),
-            Self::ExecutesForAll { node, term, after } => write!(
+            Self::ExecutesAsLeader { node, term, after } => write!(
                 f,
                 "Node {node} leads term {term}: its replicator executes for all, after index {after}"
             ),

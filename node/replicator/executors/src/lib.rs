@@ -4,13 +4,13 @@
 //!
 //! | part | decides |
 //! | --- | --- |
-//! | [`Execution`] | which committed operations the executor gets, and whether this replicator executes at all |
-//! | [`Parking`] | when the operations that were parked, dropped or skipped are durable, and who may learn of them |
+//! | [`ExecutionCore`] | which committed operations the executor gets, and whether this replicator executes at all |
+//! | [`ParkingCore`] | when the operations that were parked, dropped or skipped are durable, and who may learn of them |
 //! | [`scheduler`] | for `http` and `exec`: which operation is attempted when, and what follows a failure |
 //!
 //! The first two belong to the replicator's core, which gives them a view of its log. They return [`ExecutionEffect`]s.
 //!
-//! [`Executor`] is the runtime. It runs one of `log`, `http`, `exec` and `state-machine` as a task, carries out [`Order`]s, answers with
+//! [`ExecutorRuntime`] runs one of `log`, `http`, `exec` and `state-machine` as a task, carries out [`ExecutorRequest`]s, responds with
 //! [`ExecutorEvent`]s, and keeps the results that clients wait for. The executor `none` needs no task.
 
 mod config;
@@ -23,15 +23,18 @@ mod snapshot_header;
 
 pub use config::{ExecuteOn, ExecutionConfig};
 pub use effect::{
-    CommandError, Effects, ExecutionEffect, ExecutionNotice, ExecutorEvent, NeedsState, Order, Restore, Run,
-    SnapshotState,
+    ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorCommandError, ExecutorEvent,
+    ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError, OperationRun, SnapshotToRestore,
 };
-pub use execution::Execution;
+pub use execution::ExecutionCore;
 #[cfg(feature = "fuzzing")]
 pub use parking::fuzz as fuzz_parked_file;
-pub use parking::{Listed, Obstacle, PARKING_FILES, ParkedCounts, ParkedPage, Parking};
+pub use parking::{
+    ListedParkedOperation, PARKING_FILES, ParkedCounts, ParkedPage, ParkingCore, ParkingObstacle,
+};
 pub use runtime::{
-    CallingConfig, Core, ExecMode, Executor, ExecutorConfig, ExecutorFlags, Host, Known, Query, ResultHashes,
-    Setup, Source, Spool, Wanted, has_dead_letters,
+    AwaitedResults, DeliveryExecutorConfig, ExecMode, ExecutionCoreAccess, ExecutorConfig, ExecutorFlags,
+    ExecutorHost, ExecutorLogSource, ExecutorRuntime, ExecutorSetup, KnownResultHashes, PendingExecutorQuery,
+    ResultHashCache, SnapshotSpoolFile, has_dead_letters,
 };
 pub use snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};

@@ -42,7 +42,7 @@ impl ExecutorKind {
 
     fn byte(self) -> u8 {
         match self {
-            // Version 0.2.0 refuses a byte that it does not know.
+            // Version 0.2.0 rejects a byte that it does not know.
             Self::Log | Self::None => 1,
             Self::Http => 2,
             Self::Exec => 3,
@@ -56,7 +56,7 @@ impl ExecutorKind {
     }
 
     /// Whether the executor can park or skip operations.
-    pub(crate) fn can_give_up(self) -> bool {
+    pub(crate) fn can_park_or_skip(self) -> bool {
         matches!(self, Self::Http | Self::Exec)
     }
 

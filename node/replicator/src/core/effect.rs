@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
+use raftlog_executors::{
+    ExecutionEffect, ExecutionNotice, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
+};
 use raftlog_history::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
@@ -42,7 +44,7 @@ pub enum ReplicatorCoreEffect {
     /// End the stream.
     Close(ReplicatorStreamId, NodeStreamRejection),
     /// Pass this on to the executor.
-    Executor(Order),
+    Executor(ExecutorRequest),
     /// Pass a query to the executor, and its response to the node.
     Query {
         /// The stream that the query came on.
@@ -108,7 +110,7 @@ impl From<ExecutionEffect> for ReplicatorCoreEffect {
         match effect {
             ExecutionEffect::Disk(id, op) => Self::Disk(id, op),
             ExecutionEffect::Parking(stream, report) => Self::Parking(stream, report),
-            ExecutionEffect::Order(order) => Self::Executor(order),
+            ExecutionEffect::Request(order) => Self::Executor(order),
             ExecutionEffect::Notice(notice) => Self::Notice(ReplicatorNotice::Execution(notice)),
         }
     }
@@ -191,7 +193,7 @@ pub enum NodeStreamRejection {
     },
     /// The executor has lost its state.
     #[error(transparent)]
-    NeedsState(NeedsState),
+    NeedsState(ExecutorStateLostError),
     /// The executor failed to restore a snapshot.
     #[error("the executor did not restore the snapshot: {why}")]
     NotRestored {
@@ -211,7 +213,7 @@ pub struct OutgoingExecutorSnapshot {
     /// The last operation in the snapshot.
     pub position: OperationPosition,
     /// The executor's state after that operation.
-    pub state: SnapshotState,
+    pub state: ExecutorSnapshotState,
 }
 
 /// Why there is no read index.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use raftlog_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
+use raftlog_executors::{
+    ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorRequest, PARKING_FILES, ParkingCore,
+};
 use raftlog_history::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
 use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
@@ -31,8 +33,8 @@ pub struct ReplicatorCore {
     config: ReplicatorCoreConfig,
     pairing: Pairing,
     log: Log,
-    execution: Execution,
-    parking: Parking,
+    execution: ExecutionCore,
+    parking: ParkingCore,
     link: NodeLink,
     fetches: PendingFetches,
     read_indexes: ReadIndexWaiters,
@@ -75,8 +77,8 @@ impl ReplicatorCore {
             awaits_snapshot,
             pairing,
             log,
-            execution: Execution::new(config.execution.clone(), state.executed, state.mark),
-            parking: Parking::open(&config.execution, disk, &state)?,
+            execution: ExecutionCore::new(config.execution.clone(), state.executed, state.mark),
+            parking: ParkingCore::open(&config.execution, disk, &state)?,
             link: NodeLink::default(),
             fetches: PendingFetches::new(&config),
             read_indexes: ReadIndexWaiters::new(&config),
@@ -226,7 +228,7 @@ impl ReplicatorCore {
     }
 
     /// The operations that the executor has passed without executing them.
-    pub fn parking(&self) -> &Parking {
+    pub fn parking(&self) -> &ParkingCore {
         &self.parking
     }
 
@@ -697,7 +699,8 @@ impl ReplicatorCore {
     fn reattach_state_machine(&mut self) {
         if self.config.execution.executor.has_state() {
             self.execution.detach();
-            self.effects.push(ReplicatorCoreEffect::Executor(Order::Reattach));
+            self.effects
+                .push(ReplicatorCoreEffect::Executor(ExecutorRequest::Reattach));
         }
     }
 
@@ -822,14 +825,14 @@ impl ReplicatorCore {
 
     /// Whether a complete snapshot waits until the executor has finished its operations.
     fn snapshot_waits_for_executor(&self) -> bool {
-        self.link.has_complete_snapshot() && !self.execution.is_quiet()
+        self.link.has_complete_snapshot() && !self.execution.is_idle()
     }
 
     /// The position of a complete snapshot, once the executor has finished its operations.
     fn snapshot_to_install(&self) -> Option<OperationIndex> {
         let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete())?;
         let is_quiet =
-            self.phase == ReplicatorPhase::Running && !self.log.is_installing() && self.execution.is_quiet();
+            self.phase == ReplicatorPhase::Running && !self.log.is_installing() && self.execution.is_idle();
         is_quiet.then_some(snapshot.position().index)
     }
 
@@ -939,7 +942,7 @@ impl ReplicatorCore {
     }
 }
 
-impl Core for ReplicatorCore {
+impl ExecutionCoreAccess for ReplicatorCore {
     fn report(&mut self, event: ExecutorEvent) {
         self.handle(ReplicatorCoreEvent::Executor(event));
     }
@@ -952,7 +955,7 @@ impl Core for ReplicatorCore {
         self.execution.take_counted()
     }
 
-    fn parking(&self) -> &Parking {
+    fn parking(&self) -> &ParkingCore {
         &self.parking
     }
 

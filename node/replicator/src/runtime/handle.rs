@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
-use raftlog_executors::scheduler::{Command, Selection};
-use raftlog_executors::{CommandError, ParkedPage, Source, Wanted};
+use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
+use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
 use raftlog_history::committed::{CommittedLog, Origin, ReadError};
 use raftlog_history::subjects::{IndexSetup, Limits, SubjectIndex};
 use raftlog_history::{FetchError, ScrubSchedule};
@@ -64,14 +64,14 @@ pub(super) enum ReplicatorCoreRequest {
         done: oneshot::Sender<()>,
     },
     ListParked {
-        selection: Selection,
+        selection: ParkedOperationSelection,
         after: OperationIndex,
         limit: usize,
         response: oneshot::Sender<ParkedPage>,
     },
     Command {
-        command: Command,
-        response: oneshot::Sender<Result<u64, CommandError>>,
+        command: ExecutorAdminCommand,
+        response: oneshot::Sender<Result<u64, ExecutorCommandError>>,
     },
     RetentionUsed {
         /// The index and the age of each operation.
@@ -106,7 +106,7 @@ pub(super) struct OutboundNodeChannels {
     /// on another.
     pub(super) results: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// The results that the node waits for.
-    pub(super) wanted_results: Wanted,
+    pub(super) wanted_results: AwaitedResults,
     /// The node supports the messages of [`OutboundNodeChannels::executor`] and [`OutboundNodeChannels::results`].
     pub(super) knows_executors: bool,
     /// The node reports whether it leads.
@@ -389,7 +389,7 @@ impl ReplicatorCoreHandle {
 }
 
 #[tonic::async_trait]
-impl Source for ReplicatorCoreHandle {
+impl ExecutorLogSource for ReplicatorCoreHandle {
     async fn read(
         &self,
         from: OperationIndex,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, AccessGuard};
-use raftlog_executors::{Executor, Host, Setup};
+use raftlog_executors::{ExecutorHost, ExecutorRuntime, ExecutorSetup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::Limits;
@@ -113,12 +113,12 @@ pub(super) async fn run(
         .map_err(|error| anyhow!("cannot determine the listening addresses: {error}"))?;
     // The executor stops at the signal, and everything else after the consumers.
     let executor_stopping = stopping.child_token();
-    let host = Host {
+    let host = ExecutorHost {
         source: Arc::new(handle.clone()),
         cluster: handle.cluster(),
         stopping: executor_stopping.clone(),
     };
-    let setup = Setup {
+    let setup = ExecutorSetup {
         executor: &config.executor,
         config: execution,
         data_dir: &config.data_dir,
@@ -126,7 +126,7 @@ pub(super) async fn run(
         compacted: core.status().compacted_through,
         host,
     };
-    let executor = Executor::start(setup, &core, &mut registry)?;
+    let executor = ExecutorRuntime::start(setup, &core, &mut registry)?;
     let executor_status = executor.task_status();
     let hashes = executor.hashes();
     let volume = VolumeMonitor::of(&config.data_dir).map_err(|error| {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use raftlog_executors::{ExecutorEvent, Order, Restore, SnapshotState};
+use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState, SnapshotToRestore};
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
@@ -246,7 +246,7 @@ impl Cluster {
         stream: ReplicatorStreamId,
         snapshot: &OutgoingExecutorSnapshot,
     ) {
-        let SnapshotState::Copied { header, bytes } = &snapshot.state else {
+        let ExecutorSnapshotState::Copied { header, bytes } = &snapshot.state else {
             unreachable!("the executor has a state")
         };
         let mut state = BytesMut::from(&header[..]);
@@ -273,21 +273,21 @@ impl Cluster {
     /// Carries out an effect of the replicator that concerns the state machine, except for operations.
     pub(super) fn tell_machine(&mut self, number: NodeNumber, effect: ReplicatorCoreEffect) {
         match effect {
-            ReplicatorCoreEffect::Executor(Order::Reattach) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Reattach) => {
                 self.detach_machine(number, true);
                 self.attach_soon(number, Duration::from_millis(100));
             }
-            ReplicatorCoreEffect::Executor(Order::RefuseExecutor(why)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::RefuseExecutor(why)) => {
                 let what = format!("replicator {number} rejects its state machine: {why}");
                 self.judge(violation("replicator accepts its state machine", what));
             }
-            ReplicatorCoreEffect::Executor(Order::CopyState) => self.copy_state(number),
-            ReplicatorCoreEffect::Executor(Order::FetchOutputs { after }) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::CopyState) => self.copy_state(number),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::FetchOutputs { after }) => {
                 // A slow answer may meet a crash, another request or another leader.
                 let takes = Duration::from_millis(if self.one_in(20) { 1_000 } else { 5 });
                 self.schedule_step(number, takes, MachineStep::Outputs(after));
             }
-            ReplicatorCoreEffect::Executor(Order::RestoreBegin(Restore {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreBegin(SnapshotToRestore {
                 id: restore,
                 position,
                 cluster,
@@ -303,8 +303,10 @@ impl Cluster {
                     taken: Vec::new(),
                 });
             }
-            ReplicatorCoreEffect::Executor(Order::RestoreChunk(data)) => self.send_piece(number, data),
-            ReplicatorCoreEffect::Executor(Order::RestoreAbort(restore)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreChunk(data)) => {
+                self.send_piece(number, data)
+            }
+            ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreAbort(restore)) => {
                 self.abort_restore(number, restore)
             }
             _ => {}

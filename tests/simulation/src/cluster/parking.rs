@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::scheduler::{
-    Change, Command, CommandId, ParkedState, ParkedStatus, Refused, Report, Selection, Takeover,
+    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, ParkedOperationSelection, ParkedState,
+    ParkedStatus, SchedulerParkingChange, SchedulerReport, SchedulerTakeover,
 };
-use raftlog_executors::{ExecutorEvent, Order, SnapshotState};
+use raftlog_executors::{ExecutorEvent, ExecutorRequest, ExecutorSnapshotState};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{FromReplicator, LogOperation, SnapshotChunk, StateSnapshot};
 use raftlog_replicator::core::{
@@ -40,7 +41,7 @@ pub(crate) struct Turn {
     may_park: bool,
     is_loading: bool,
     /// The operation that each command has dropped.
-    drops: BTreeMap<CommandId, OperationIndex>,
+    drops: BTreeMap<ExecutorCommandId, OperationIndex>,
 }
 
 impl Turn {
@@ -61,11 +62,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn report_changes(&mut self, number: NodeNumber, changes: Vec<Change>) {
+    pub(super) fn report_changes(&mut self, number: NodeNumber, changes: Vec<SchedulerParkingChange>) {
         if !changes.is_empty() {
-            let report = Report {
+            let report = SchedulerReport {
                 changes,
-                ..Report::default()
+                ..SchedulerReport::default()
             };
             self.tell_replicator(
                 number,
@@ -80,27 +81,29 @@ impl Cluster {
             ReplicatorCoreEffect::Parking(stream, report) => {
                 self.say_to_node(number, stream, FromReplicator::Parking(report));
             }
-            ReplicatorCoreEffect::Executor(Order::TakeOver {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver {
                 takeover,
                 leader_term,
             }) => self.take_over(number, takeover, leader_term),
-            ReplicatorCoreEffect::Executor(Order::MayPark(may_park)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(may_park)) => {
                 if let Some(turn) = &mut self.pod(number).turn {
                     turn.may_park = may_park;
                 }
             }
-            ReplicatorCoreEffect::Executor(Order::Loaded(operations)) => self.retry(number, operations),
-            ReplicatorCoreEffect::Executor(Order::Command { id, command }) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Loaded(operations)) => {
+                self.retry(number, operations)
+            }
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Command { id, command }) => {
                 self.apply_command(number, id, &command)
             }
-            ReplicatorCoreEffect::Executor(Order::Decided(decided)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Decided(decided)) => {
                 if let Some(term) = self.pod(number).turn.as_ref().map(|turn| turn.term) {
                     for (index, _) in decided {
                         self.book(number).confirmed(index, term);
                     }
                 }
             }
-            ReplicatorCoreEffect::Executor(Order::Answer(id, result)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::CommandResult(id, result)) => {
                 let dropped = self
                     .pod(number)
                     .turn
@@ -115,7 +118,7 @@ impl Cluster {
         }
     }
 
-    fn take_over(&mut self, number: NodeNumber, takeover: Takeover, term: Option<Term>) {
+    fn take_over(&mut self, number: NodeNumber, takeover: SchedulerTakeover, term: Option<Term>) {
         let Some(replicator) = &self.pods[&number].replicator else {
             return;
         };
@@ -146,7 +149,7 @@ impl Cluster {
     /// Retries a few parked operations, or lets an administrator drop one.
     pub(super) fn attend_to_parked(&mut self, number: NodeNumber, turn_number: u64) {
         let drops = self.one_in(4);
-        let id = CommandId(self.events);
+        let id = ExecutorCommandId(self.events);
         let turn = self.pods.get_mut(&number).and_then(|pod| pod.turn.as_mut());
         let Some(turn) = turn.filter(|turn| turn.number == turn_number) else {
             return;
@@ -162,7 +165,7 @@ impl Cluster {
                 number,
                 ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
                     id,
-                    Command::Drop(Selection::Indexes(chosen)),
+                    ExecutorAdminCommand::Drop(ParkedOperationSelection::Indexes(chosen)),
                 )),
             );
         } else if !chosen.is_empty() && !std::mem::replace(&mut turn.is_loading, true) {
@@ -174,20 +177,23 @@ impl Cluster {
         self.attend_to_parked_soon(number, turn_number);
     }
 
-    fn apply_command(&mut self, number: NodeNumber, id: CommandId, command: &Command) {
-        let (Command::Drop(Selection::Indexes(indexes)), Some(turn)) = (command, &mut self.pod(number).turn)
+    fn apply_command(&mut self, number: NodeNumber, id: ExecutorCommandId, command: &ExecutorAdminCommand) {
+        let (ExecutorAdminCommand::Drop(ParkedOperationSelection::Indexes(indexes)), Some(turn)) =
+            (command, &mut self.pod(number).turn)
         else {
             return;
         };
         let index = indexes[0];
-        let mut report = Report::default();
+        let mut report = SchedulerReport::default();
         if turn.parked.remove(&index) {
             turn.drops.insert(id, index);
             self.book(number).closed(index);
-            report.changes.push(Change::Dropped(index));
-            report.answers.push((id, Ok(1)));
+            report.changes.push(SchedulerParkingChange::Dropped(index));
+            report.responses.push((id, Ok(1)));
         } else {
-            report.answers.push((id, Err(Refused::NotParked(index))));
+            report
+                .responses
+                .push((id, Err(ExecutorCommandRejection::NotParked(index))));
         }
         self.tell_replicator(
             number,
@@ -216,9 +222,9 @@ impl Cluster {
                 turn.parked.remove(&index);
                 self.book(number).delivered(index);
                 self.count(Seen::ParkedDelivered);
-                changes.push(Change::Executed(index));
+                changes.push(SchedulerParkingChange::Executed(index));
             } else {
-                changes.push(Change::Status { index, status });
+                changes.push(SchedulerParkingChange::Status { index, status });
             }
         }
         if let Some(turn) = &mut self.pod(number).turn {
@@ -237,7 +243,11 @@ impl Cluster {
     }
 
     /// Delivers, parks or skips an operation of a run.
-    pub(super) fn decide(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<Change> {
+    pub(super) fn decide(
+        &mut self,
+        number: NodeNumber,
+        operation: &LogOperation,
+    ) -> Option<SchedulerParkingChange> {
         if !self.options.parks
             || self.pods[&number]
                 .turn
@@ -251,7 +261,7 @@ impl Cluster {
         let fails = !self.has_healed() && self.one_in(6);
         if fails && self.one_in(20) {
             self.book(number).closed(index);
-            return Some(Change::Skipped(index));
+            return Some(SchedulerParkingChange::Skipped(index));
         }
         let parked = if fails { self.park(number, operation) } else { None };
         if parked.is_none() {
@@ -261,7 +271,7 @@ impl Cluster {
     }
 
     /// Sometimes parks an operation that the executed index has not reached.
-    pub(super) fn park_ahead(&mut self, number: NodeNumber) -> Option<Change> {
+    pub(super) fn park_ahead(&mut self, number: NodeNumber) -> Option<SchedulerParkingChange> {
         if !self.options.parks || self.has_healed() || !self.one_in(4) {
             return None;
         }
@@ -269,7 +279,7 @@ impl Cluster {
         self.park(number, &operation)
     }
 
-    fn park(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<Change> {
+    fn park(&mut self, number: NodeNumber, operation: &LogOperation) -> Option<SchedulerParkingChange> {
         let index = operation.index;
         let status = self.any_status();
         let turn = self.pod(number).turn.as_mut()?;
@@ -283,7 +293,7 @@ impl Cluster {
             self.book(number).owe(index);
         }
         let operation = operation.clone();
-        Some(Change::Parked { operation, status })
+        Some(SchedulerParkingChange::Parked { operation, status })
     }
 
     /// Checks what a replicator would tell clients, after it has reported progress.
@@ -324,8 +334,8 @@ impl Cluster {
         snapshot: OutgoingExecutorSnapshot,
     ) {
         let (mut state, chunk_bytes) = match snapshot.state {
-            SnapshotState::Whole(state) => (state, usize::MAX),
-            SnapshotState::Parked { head, file, bytes } => {
+            ExecutorSnapshotState::Whole(state) => (state, usize::MAX),
+            ExecutorSnapshotState::Parked { head, file, bytes } => {
                 self.count(Seen::ParkedInSnapshot);
                 let file = self.pods[&number]
                     .replicator_disk
@@ -337,7 +347,7 @@ impl Cluster {
                 let chunk_bytes = self.random.random_range(state.len() / 4..state.len());
                 (state, chunk_bytes.min(CHUNK_BYTES_MAX))
             }
-            SnapshotState::Copied { .. } => unreachable!("the executor has no state"),
+            ExecutorSnapshotState::Copied { .. } => unreachable!("the executor has no state"),
         };
         let mut offset = 0;
         let mut description = Some(StateSnapshot {

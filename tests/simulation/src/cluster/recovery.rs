@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
-use raftlog_executors::SnapshotState;
+use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{Executions, Fork, keep_shared};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
@@ -318,7 +318,7 @@ impl Pair {
 
     /// Only an erasure waits for a snapshot, and its executor has no state.
     fn say_snapshot(&mut self, stream: ReplicatorStreamId, snapshot: OutgoingExecutorSnapshot) {
-        if let SnapshotState::Whole(data) = snapshot.state {
+        if let ExecutorSnapshotState::Whole(data) = snapshot.state {
             let description = StateSnapshot {
                 position: snapshot.position,
                 size: data.len() as u64,

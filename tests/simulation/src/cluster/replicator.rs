@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
-use raftlog_executors::scheduler::Change;
-use raftlog_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
+use raftlog_executors::scheduler::SchedulerParkingChange;
+use raftlog_executors::{ExecutionNotice, ExecutorEvent, ExecutorRequest, OperationRun};
 use raftlog_history::{LogNotice, Search};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
@@ -161,8 +161,8 @@ impl Cluster {
             ReplicatorCoreEffect::RequestReadIndex(stream, id) => {
                 self.say_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
             }
-            ReplicatorCoreEffect::Executor(Order::Execute(run)) => self.execute(number, run),
-            ReplicatorCoreEffect::Executor(Order::Revoke) => self.take_execution_back(number),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => self.execute(number, run),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => self.take_execution_back(number),
             ReplicatorCoreEffect::Query {
                 stream, id, executed, ..
             } => self.answer_query(number, stream, id, executed),
@@ -198,7 +198,7 @@ impl Cluster {
                 self.chunk_damaged(number, &damaged);
             }
             ReplicatorCoreEffect::Notice(notice) => {
-                if let ReplicatorNotice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
+                if let ReplicatorNotice::Execution(ExecutionNotice::ExecutesAsLeader { .. }) = notice {
                     self.count(Seen::ExecutesForAll);
                 }
                 self.tell(|| notice.to_string());
@@ -221,21 +221,21 @@ impl Cluster {
             | ReplicatorCoreEffect::Stopped => {}
             ReplicatorCoreEffect::Parking(..)
             | ReplicatorCoreEffect::Executor(
-                Order::TakeOver { .. }
-                | Order::MayPark(_)
-                | Order::Decided(_)
-                | Order::Loaded(_)
-                | Order::Command { .. }
-                | Order::Answer(..),
+                ExecutorRequest::TakeOver { .. }
+                | ExecutorRequest::MayPark(_)
+                | ExecutorRequest::Decided(_)
+                | ExecutorRequest::Loaded(_)
+                | ExecutorRequest::Command { .. }
+                | ExecutorRequest::CommandResult(..),
             ) => self.carry_out_parking(number, effect),
             ReplicatorCoreEffect::Executor(
-                Order::Reattach
-                | Order::RefuseExecutor(_)
-                | Order::CopyState
-                | Order::FetchOutputs { .. }
-                | Order::RestoreBegin(_)
-                | Order::RestoreChunk(_)
-                | Order::RestoreAbort(_),
+                ExecutorRequest::Reattach
+                | ExecutorRequest::RefuseExecutor(_)
+                | ExecutorRequest::CopyState
+                | ExecutorRequest::FetchOutputs { .. }
+                | ExecutorRequest::RestoreBegin(_)
+                | ExecutorRequest::RestoreChunk(_)
+                | ExecutorRequest::RestoreAbort(_),
             ) => self.tell_machine(number, effect),
         }
     }
@@ -303,8 +303,8 @@ impl Cluster {
     }
 
     /// Passes operations to the executor, which reports after some time that all of them are executed, and sometimes a part before.
-    fn execute(&mut self, number: NodeNumber, run: Run) {
-        let Run {
+    fn execute(&mut self, number: NodeNumber, run: OperationRun) {
+        let OperationRun {
             operations,
             leader_term,
         } = run;
@@ -386,7 +386,7 @@ impl Cluster {
     }
 
     /// Returns what it has parked or skipped.
-    fn executes(&mut self, number: NodeNumber, count: usize) -> Vec<Change> {
+    fn executes(&mut self, number: NodeNumber, count: usize) -> Vec<SchedulerParkingChange> {
         let mut changes = Vec::new();
         let life = self.pods[&number].replicator_life;
         let operations: Vec<_> = self.pod(number).executing.drain(..count).collect();

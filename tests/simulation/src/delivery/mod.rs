@@ -12,7 +12,10 @@ mod store;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_executors::scheduler::{Command, CommandId, Effect, Event, Scheduler, Selection, Takeover};
+use raftlog_executors::scheduler::{
+    DeliveryScheduler, ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, SchedulerEffect,
+    SchedulerEvent, SchedulerTakeover,
+};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -54,11 +57,11 @@ pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict 
 #[derive(Debug)]
 enum Happening {
     /// For the scheduler of this tenure.
-    Event(u64, Event),
+    Event(u64, SchedulerEvent),
     /// The scheduler of this tenure gets the parked operations that it has asked for.
     Load(u64, Vec<OperationIndex>),
     /// The changes of a command become durable, and the scheduler of this tenure hears of it.
-    Confirm(u64, CommandId),
+    Confirm(u64, ExecutorCommandId),
     Commit(OperationIndex),
     Sync,
     Crash,
@@ -76,7 +79,7 @@ struct Run<'a> {
     /// By time and number.
     agenda: BTreeMap<(MonotonicTime, u64), Happening>,
     planned: u64,
-    scheduler: Scheduler,
+    scheduler: DeliveryScheduler,
     tenure: u64,
     commands: u64,
     commit: OperationIndex,
@@ -89,9 +92,9 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn new(scenario: &'a Scenario, random: ChaCha8Rng, prints_story: bool) -> Self {
-        let takeover = Takeover {
+        let takeover = SchedulerTakeover {
             may_park: true,
-            ..Takeover::default()
+            ..SchedulerTakeover::default()
         };
         let mut run = Self {
             scenario,
@@ -99,7 +102,7 @@ impl<'a> Run<'a> {
             now: MonotonicTime(0),
             agenda: BTreeMap::new(),
             planned: 0,
-            scheduler: Scheduler::new(scenario.config, BATCH_LIMIT, takeover),
+            scheduler: DeliveryScheduler::new(scenario.config, BATCH_LIMIT, takeover),
             tenure: 0,
             commands: 0,
             commit: OperationIndex(0),
@@ -169,8 +172,8 @@ impl<'a> Run<'a> {
             Happening::Event(tenure, _) | Happening::Load(tenure, _) | Happening::Confirm(tenure, _)
                 if tenure != self.tenure => {}
             Happening::Event(_, event) => {
-                if let Event::Answered { id, answer, .. } = &event {
-                    self.rules.answered(self.now, *id, answer);
+                if let SchedulerEvent::AttemptFinished { id, outcomes, .. } = &event {
+                    self.rules.answered(self.now, *id, outcomes);
                 }
                 self.scheduler.handle(self.now, event);
             }
@@ -180,18 +183,19 @@ impl<'a> Run<'a> {
                     .iter()
                     .map(|index| self.scenario.operation(*index).clone());
                 self.scheduler
-                    .handle(self.now, Event::Loaded(operations.collect()));
+                    .handle(self.now, SchedulerEvent::Loaded(operations.collect()));
             }
             Happening::Confirm(_, id) => {
                 self.store.sync(self.store.unsynced());
-                self.scheduler.handle(self.now, Event::Confirmed(id));
+                self.scheduler.handle(self.now, SchedulerEvent::Confirmed(id));
             }
             Happening::Commit(commit) => self.commit = commit,
             Happening::Sync => self.store.sync(self.store.unsynced()),
             Happening::Crash => {
                 self.store
                     .sync(self.random.random_range(0..=self.store.unsynced()));
-                self.scheduler = Scheduler::new(self.scenario.config, BATCH_LIMIT, self.store.crash());
+                self.scheduler =
+                    DeliveryScheduler::new(self.scenario.config, BATCH_LIMIT, self.store.crash());
                 self.rules.crashed(&self.store.current);
                 self.tenure += 1;
                 self.given = self.store.current.executed;
@@ -200,21 +204,21 @@ impl<'a> Run<'a> {
                 let command = self.any_command();
                 self.command(command);
             }
-            Happening::MakeRoom => self.command(Command::Resume),
+            Happening::MakeRoom => self.command(ExecutorAdminCommand::Resume),
             Happening::Repair => {
                 self.check_other_subjects()?;
                 self.soon(Happening::Resume);
             }
             Happening::Resume => {
-                self.command(Command::Retry(Selection::All));
-                self.command(Command::Resume);
+                self.command(ExecutorAdminCommand::Retry(ParkedOperationSelection::All));
+                self.command(ExecutorAdminCommand::Resume);
                 self.plan(self.now + Duration::from_secs(5), Happening::Resume);
             }
         }
         Ok(())
     }
 
-    fn any_command(&mut self) -> Command {
+    fn any_command(&mut self) -> ExecutorAdminCommand {
         let any = OperationIndex(self.random.random_range(1..=self.scenario.last().0));
         let parked = self
             .store
@@ -224,15 +228,15 @@ impl<'a> Run<'a> {
             .next()
             .map_or(any, |(index, _)| *index);
         let selection = match self.random.random_range(0..4) {
-            0 => Selection::All,
-            1 => Selection::Subject(self.scenario.operation(parked).subject().to_owned()),
-            _ => Selection::Indexes(vec![parked]),
+            0 => ParkedOperationSelection::All,
+            1 => ParkedOperationSelection::Subject(self.scenario.operation(parked).subject().to_owned()),
+            _ => ParkedOperationSelection::Indexes(vec![parked]),
         };
         match self.random.random_range(0..4) {
-            0 => Command::Retry(selection),
-            1 => Command::Drop(selection),
-            2 => Command::Resume,
-            _ => Command::Skip(
+            0 => ExecutorAdminCommand::Retry(selection),
+            1 => ExecutorAdminCommand::Drop(selection),
+            2 => ExecutorAdminCommand::Resume,
+            _ => ExecutorAdminCommand::Skip(
                 self.scheduler
                     .status()
                     .failure
@@ -241,12 +245,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn command(&mut self, command: Command) {
+    fn command(&mut self, command: ExecutorAdminCommand) {
         self.tell(|| format!("{command:?}"));
         self.rules.commanded(&command);
         self.commands += 1;
-        self.scheduler
-            .handle(self.now, Event::Command(CommandId(self.commands), command));
+        self.scheduler.handle(
+            self.now,
+            SchedulerEvent::Command(ExecutorCommandId(self.commands), command),
+        );
     }
 
     /// With room for parked operations, only a failing operation holds up its subject.
@@ -280,16 +286,16 @@ impl<'a> Run<'a> {
         let run = self.committed(self.given + 1, usize::MAX);
         if let Some(last) = run.last() {
             self.given = last.index;
-            self.scheduler.handle(self.now, Event::Committed(run));
+            self.scheduler.handle(self.now, SchedulerEvent::Committed(run));
         }
         let effects = self.scheduler.effects(self.now);
         for effect in &effects {
             match effect {
-                Effect::Notice(notice) => {
+                SchedulerEffect::Notice(notice) => {
                     self.tell(|| format!("{notice:?}"));
                     self.rules.notice(notice)?;
                 }
-                Effect::Record { operation, .. } => self.rules.skips(operation.index),
+                SchedulerEffect::RecordDeadLetter { operation, .. } => self.rules.skips(operation.index),
                 _ => {}
             }
         }
@@ -298,16 +304,16 @@ impl<'a> Run<'a> {
             let state = &self.store.current;
             self.tell(|| format!("executed {}, parked {:?}", state.executed, state.parked.keys()));
             self.rules.report(&report, state)?;
-            for (id, _) in report.answers.iter().filter(|(_, answer)| answer.is_ok()) {
+            for (id, _) in report.responses.iter().filter(|(_, outcomes)| outcomes.is_ok()) {
                 self.soon(Happening::Confirm(self.tenure, *id));
             }
         }
         effects.into_iter().try_for_each(|effect| self.act(effect))
     }
 
-    fn act(&mut self, effect: Effect) -> Verdict {
+    fn act(&mut self, effect: SchedulerEffect) -> Verdict {
         match effect {
-            Effect::Attempt { id, operations, .. } => {
+            SchedulerEffect::Attempt { id, operations, .. } => {
                 self.tell(|| {
                     let named = operations.iter().map(|it| (it.index.0, it.subject()));
                     format!("{id:?} begins: {:?}", named.collect::<Vec<_>>())
@@ -320,18 +326,21 @@ impl<'a> Run<'a> {
                     now: self.now,
                     is_repaired: self.now >= REPAIR,
                 };
-                let (answer, latency) = endpoint.call(&operations, &mut self.random);
+                let (outcomes, latency) = endpoint.call(&operations, &mut self.random);
                 let random = self.random.random();
-                let event = Event::Answered { id, answer, random };
+                let event = SchedulerEvent::AttemptFinished { id, outcomes, random };
                 self.plan(self.now + latency, Happening::Event(self.tenure, event));
             }
-            Effect::Load(indexes) => self.soon(Happening::Load(self.tenure, indexes)),
-            Effect::LookAhead(from) => {
+            SchedulerEffect::Load(indexes) => self.soon(Happening::Load(self.tenure, indexes)),
+            SchedulerEffect::LookAhead(from) => {
                 let operations = self.committed(from, 6);
                 self.rules.looked_at(&operations);
-                self.soon(Happening::Event(self.tenure, Event::LookedAhead(operations)));
+                self.soon(Happening::Event(
+                    self.tenure,
+                    SchedulerEvent::LookedAhead(operations),
+                ));
             }
-            Effect::Record { operation, .. } => {
+            SchedulerEffect::RecordDeadLetter { operation, .. } => {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
                 let result = if is_full {
                     self.plan(FAULTS_END + Duration::from_secs(1), Happening::MakeRoom);
@@ -340,9 +349,12 @@ impl<'a> Run<'a> {
                     Ok(())
                 };
                 let index = operation.index;
-                self.soon(Happening::Event(self.tenure, Event::Recorded { index, result }));
+                self.soon(Happening::Event(
+                    self.tenure,
+                    SchedulerEvent::DeadLetterRecorded { index, result },
+                ));
             }
-            Effect::Notice(_) => {}
+            SchedulerEffect::Notice(_) => {}
         }
         Ok(())
     }
@@ -350,7 +362,7 @@ impl<'a> Run<'a> {
 
 fn describe(happening: &Happening) -> String {
     match happening {
-        Happening::Event(_, Event::LookedAhead(operations)) => {
+        Happening::Event(_, SchedulerEvent::LookedAhead(operations)) => {
             format!("LookedAhead {:?}", operations.first().map(|first| first.index))
         }
         other => format!("{other:?}"),

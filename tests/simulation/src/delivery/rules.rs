@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_delivery::{AttemptOutcomes, DeliveryFailureKind};
-use raftlog_executors::scheduler::{AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report};
+use raftlog_executors::scheduler::{
+    AttemptId, ExecutorAdminCommand, OnFailure, ParkedState, SchedulerNotice, SchedulerParkingChange,
+    SchedulerReport,
+};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
@@ -99,9 +102,12 @@ impl<'a> Rules<'a> {
             .extend(operations.iter().map(|operation| operation.index));
     }
 
-    pub(super) fn commanded(&mut self, command: &Command) {
+    pub(super) fn commanded(&mut self, command: &ExecutorAdminCommand) {
         self.tenure.not_before.clear();
-        self.tenure.is_stopped &= !matches!(command, Command::Resume | Command::Skip(_));
+        self.tenure.is_stopped &= !matches!(
+            command,
+            ExecutorAdminCommand::Resume | ExecutorAdminCommand::Skip(_)
+        );
     }
 
     /// The subject within which the operation has to keep its order.
@@ -226,15 +232,18 @@ impl<'a> Rules<'a> {
         self.done.insert(index);
     }
 
-    pub(super) fn notice(&mut self, notice: &Notice) -> Verdict {
-        let (Notice::Stopped(failure) | Notice::Skipped(failure) | Notice::Parks(failure)) = notice else {
+    pub(super) fn notice(&mut self, notice: &SchedulerNotice) -> Verdict {
+        let (SchedulerNotice::Stopped(failure)
+        | SchedulerNotice::Skipped(failure)
+        | SchedulerNotice::Parks(failure)) = notice
+        else {
             return Ok(());
         };
         let what = || format!("{notice:?}");
         let is_rejected = self.scenario.poison(failure.index) == Some(Poison::Rejected);
         // Where failures are parked, only a user skips, and may also skip an operation for which there is no space.
         let parks = self.scenario.config.policy.on_failure == OnFailure::Park;
-        let is_commanded = parks && matches!(notice, Notice::Skipped(_));
+        let is_commanded = parks && matches!(notice, SchedulerNotice::Skipped(_));
         let is_innocent =
             failure.failed.kind == DeliveryFailureKind::Permanent && !is_rejected && !is_commanded;
         demand(
@@ -242,8 +251,8 @@ impl<'a> Rules<'a> {
             "only the rejected operations of a batch are given up",
             what,
         )?;
-        self.tenure.is_stopped |= matches!(notice, Notice::Stopped(_));
-        if let Notice::Parks(_) = notice {
+        self.tenure.is_stopped |= matches!(notice, SchedulerNotice::Stopped(_));
+        if let SchedulerNotice::Parks(_) = notice {
             let attempts_max = self.scenario.config.policy.attempts_max;
             let is_given_up = failure.failed.kind == DeliveryFailureKind::Permanent
                 || attempts_max.is_some_and(|attempts_max| failure.attempts >= attempts_max);
@@ -262,12 +271,12 @@ impl<'a> Rules<'a> {
     }
 
     /// `state` includes the report.
-    pub(super) fn report(&mut self, report: &Report, state: &State) -> Verdict {
+    pub(super) fn report(&mut self, report: &SchedulerReport, state: &State) -> Verdict {
         let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
         for change in &report.changes {
             match change {
-                Change::Executed(index) => executed.push(*index),
-                Change::Dropped(index) => self.skips(*index),
+                SchedulerParkingChange::Executed(index) => executed.push(*index),
+                SchedulerParkingChange::Dropped(index) => self.skips(*index),
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raftlog_application::attributes::{Attributes, Envelope};
-use raftlog_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
+use raftlog_executors::scheduler::{BatchLimit, ExecutorRetryPolicy, OnFailure, SchedulerConfig};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
@@ -30,7 +30,7 @@ pub(super) enum Poison {
 
 #[derive(Debug)]
 pub(super) struct Scenario {
-    pub(super) config: Config,
+    pub(super) config: SchedulerConfig,
     /// The endpoint answers each operation of a batch, like `exec` with lines.
     pub(super) answers_each: bool,
     /// The share of attempts that fail for no reason.
@@ -50,13 +50,13 @@ fn one_of<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
 impl Scenario {
     pub(super) fn draw(random: &mut ChaCha8Rng, planted: Planted) -> Self {
         use OnFailure::{Park, Skip, Stop};
-        let defaults = Config::new(Policy {
+        let defaults = SchedulerConfig::new(ExecutorRetryPolicy {
             wait_first: Duration::from_millis(50),
             wait_longest: Duration::from_secs(2),
             attempts_max: one_of(random, &[None, None, None, Some(3)]),
             on_failure: one_of(random, &[Stop, Skip, Park, Park, Park, Park]),
         });
-        let config = Config {
+        let config = SchedulerConfig {
             parallel: one_of(random, &[1, 1, 2, 8]),
             batch: one_of(random, &[None, None, Some(3), Some(8)]),
             park_after: one_of(random, &[1, 3, 5]),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use raftlog_executors::scheduler::{Change, ParkedEntry, Report, Takeover};
+use raftlog_executors::scheduler::{ParkedEntry, SchedulerParkingChange, SchedulerReport, SchedulerTakeover};
 use raftlog_raft::ids::OperationIndex;
 
 #[derive(Debug, Clone, Default)]
@@ -15,7 +15,7 @@ pub(super) struct State {
 
 #[derive(Debug)]
 enum Record {
-    Change(Box<Change>),
+    Change(Box<SchedulerParkingChange>),
     Executed(OperationIndex),
 }
 
@@ -26,7 +26,7 @@ impl State {
             Record::Change(change) => &**change,
         };
         match change {
-            Change::Parked { operation, status } => {
+            SchedulerParkingChange::Parked { operation, status } => {
                 let entry = ParkedEntry {
                     index: operation.index,
                     subject: operation.subject().to_owned(),
@@ -35,18 +35,18 @@ impl State {
                 };
                 self.parked.insert(operation.index, entry);
             }
-            Change::Status { index, status } => {
+            SchedulerParkingChange::Status { index, status } => {
                 self.parked
                     .get_mut(index)
                     .expect("only a parked operation has a status")
                     .status = status.clone();
             }
-            Change::Executed(index) => {
+            SchedulerParkingChange::Executed(index) => {
                 self.parked
                     .remove(index)
                     .expect("only a parked operation is released");
             }
-            Change::Dropped(index) | Change::Skipped(index) => {
+            SchedulerParkingChange::Dropped(index) | SchedulerParkingChange::Skipped(index) => {
                 self.parked.remove(index);
                 self.settled.insert(*index);
             }
@@ -63,7 +63,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn take(&mut self, report: Report) {
+    pub(super) fn take(&mut self, report: SchedulerReport) {
         let changes = report
             .changes
             .into_iter()
@@ -84,10 +84,10 @@ impl Store {
         }
     }
 
-    pub(super) fn crash(&mut self) -> Takeover {
+    pub(super) fn crash(&mut self) -> SchedulerTakeover {
         self.unsynced.clear();
         self.current = self.durable.clone();
-        Takeover {
+        SchedulerTakeover {
             parked: self.current.parked.values().cloned().collect(),
             settled: self
                 .current

@@ -11,23 +11,25 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
-use super::outstanding::Outstanding;
+use super::outstanding::OutstandingOperations;
 use crate::config::ExecutionConfig;
-use crate::effect::{Effects, ExecutionEffect, ExecutionNotice, NeedsState, Order};
+use crate::effect::{
+    ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorRequest, ExecutorStateLostError,
+};
 use crate::snapshot_header::ExecutorKind;
 
 /// The executor's state in relation to this replicator. Nothing is outstanding unless they agree.
 #[derive(Debug)]
-pub(crate) struct Attachment {
-    state: State,
+pub(crate) struct ExecutorAttachment {
+    state: ExecutorAttachmentState,
     /// The position that the executor continues after is being read. The read may outlast `Adopting`.
     reading: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ExecutorAttachmentState {
     /// The executor is disconnected.
-    Away,
+    Detached,
     /// The executor is connected. Its state cannot be checked before a node has connected.
     Unchecked {
         applied: OperationIndex,
@@ -37,18 +39,18 @@ enum State {
     /// The executor continues after this operation, once that is committed here and its position is known.
     Adopting(OperationIndex),
     /// The executor's state agrees with the executed index here.
-    Agreed,
+    InSync,
     /// The log begins after the operations that the executor needs. It needs a snapshot.
     NeedsSnapshot,
 }
 
-impl Attachment {
+impl ExecutorAttachment {
     pub(super) fn new(executor: ExecutorKind) -> Self {
         Self {
             state: if executor.has_state() {
-                State::Away
+                ExecutorAttachmentState::Detached
             } else {
-                State::Agreed
+                ExecutorAttachmentState::InSync
             },
             reading: false,
         }
@@ -56,37 +58,42 @@ impl Attachment {
 
     /// Whether the executor has applied more than is committed here.
     pub(super) fn is_ahead_of(&self, commit: OperationIndex) -> bool {
-        matches!(self.state, State::Adopting(applied) if applied > commit)
+        matches!(self.state, ExecutorAttachmentState::Adopting(applied) if applied > commit)
     }
 
-    pub(super) fn is_agreed(&self) -> bool {
-        self.state == State::Agreed
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.state == ExecutorAttachmentState::InSync
     }
 
     /// Whether the executor is connected, with a state that belongs to this cluster.
     pub(crate) fn is_checked(&self) -> bool {
-        !matches!(self.state, State::Away | State::Unchecked { .. })
+        !matches!(
+            self.state,
+            ExecutorAttachmentState::Detached | ExecutorAttachmentState::Unchecked { .. }
+        )
     }
 
     pub(crate) fn needs_state(&self) -> bool {
-        self.state == State::NeedsSnapshot
+        self.state == ExecutorAttachmentState::NeedsSnapshot
     }
 
     /// The last operation in the executor's state, if execution can continue after it.
     pub(super) fn applied(&self, executed: OperationIndex) -> Option<OperationIndex> {
         match self.state {
-            State::Adopting(applied) => Some(applied),
-            State::Agreed => Some(executed),
-            State::Away | State::Unchecked { .. } | State::NeedsSnapshot => None,
+            ExecutorAttachmentState::Adopting(applied) => Some(applied),
+            ExecutorAttachmentState::InSync => Some(executed),
+            ExecutorAttachmentState::Detached
+            | ExecutorAttachmentState::Unchecked { .. }
+            | ExecutorAttachmentState::NeedsSnapshot => None,
         }
     }
 
     pub(super) fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
-        self.state = State::Unchecked { applied, cluster };
+        self.state = ExecutorAttachmentState::Unchecked { applied, cluster };
     }
 
     pub(super) fn detached(&mut self) {
-        self.state = State::Away;
+        self.state = ExecutorAttachmentState::Detached;
     }
 
     /// Checks whether a newly reported state belongs to the cluster `ours`, or to its `parent`. Returns whether
@@ -96,9 +103,9 @@ impl Attachment {
         ours: ClusterId,
         parent: Option<Parent>,
         is_node_connected: bool,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
-        let State::Unchecked { applied, cluster } = self.state else {
+        let ExecutorAttachmentState::Unchecked { applied, cluster } = self.state else {
             return false;
         };
         if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {
@@ -107,15 +114,15 @@ impl Attachment {
                 return false;
             }
             if !parent.is_some_and(|parent| parent.cluster == theirs && applied <= parent.operation_index) {
-                self.state = State::Away;
-                effects.order(Order::RefuseExecutor(format!(
+                self.state = ExecutorAttachmentState::Detached;
+                effects.request(ExecutorRequest::RefuseExecutor(format!(
                     "its state belongs to cluster {theirs}, up to index {applied}, and this replicator to cluster {ours}: start it \
                      with the data of this cluster, or without data"
                 )));
                 return false;
             }
         }
-        self.state = State::Adopting(applied);
+        self.state = ExecutorAttachmentState::Adopting(applied);
         true
     }
 
@@ -124,18 +131,18 @@ impl Attachment {
     pub(super) fn adopt_when_known(
         &mut self,
         config: &ExecutionConfig,
-        outstanding: &mut Outstanding,
+        outstanding: &mut OutstandingOperations,
         log: &mut Reader<'_>,
-        effects: &mut dyn Effects,
-    ) -> Result<(), NeedsState> {
+        effects: &mut dyn ExecutionEffectSink,
+    ) -> Result<(), ExecutorStateLostError> {
         let applied = match self.state {
-            State::Adopting(applied) if applied <= log.commit() => applied,
+            ExecutorAttachmentState::Adopting(applied) if applied <= log.commit() => applied,
             _ => return Ok(()),
         };
         if applied < log.base() {
-            self.state = State::NeedsSnapshot;
+            self.state = ExecutorAttachmentState::NeedsSnapshot;
             let first = log.base().saturating_add(1);
-            return Err(NeedsState { applied, first });
+            return Err(ExecutorStateLostError { applied, first });
         }
         if let Some(position) = log.known_position(applied, outstanding.executed()) {
             self.adopt(position, config, outstanding, effects);
@@ -153,13 +160,13 @@ impl Attachment {
         operations: &[LogOperation],
         base: OperationIndex,
         config: &ExecutionConfig,
-        outstanding: &mut Outstanding,
-        effects: &mut dyn Effects,
+        outstanding: &mut OutstandingOperations,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         self.reading = false;
         // The executor may have reported another operation since, or the log may have been compacted.
         if let Some(found) = operations.first()
-            && self.state == State::Adopting(found.index)
+            && self.state == ExecutorAttachmentState::Adopting(found.index)
             && found.index >= base
         {
             self.adopt(found.position(), config, outstanding, effects);
@@ -170,18 +177,18 @@ impl Attachment {
         &mut self,
         position: OperationPosition,
         config: &ExecutionConfig,
-        outstanding: &mut Outstanding,
-        effects: &mut dyn Effects,
+        outstanding: &mut OutstandingOperations,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         let before = outstanding.executed().index;
         if position.index != before {
-            effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorGoesOn {
+            effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorResumes {
                 node: config.node,
                 after: position.index,
                 before,
             }));
         }
-        self.state = State::Agreed;
+        self.state = ExecutorAttachmentState::InSync;
         plant!(config.planted, AppliedIndexIgnored, return);
         outstanding.continue_after(position);
     }

@@ -5,10 +5,10 @@ use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 
-use crate::effect::{Effects, Order};
+use crate::effect::{ExecutionEffectSink, ExecutorRequest};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Copying {
+pub(super) enum SnapshotCopyPhase {
     #[default]
     Idle,
     /// A copy is wanted. It is requested once the operations that the executor was given end with a whole submission.
@@ -20,7 +20,7 @@ pub(super) enum Copying {
     Copied(OperationPosition, u64),
 }
 
-impl Copying {
+impl SnapshotCopyPhase {
     /// An unfinished copy is lost, a finished copy remains.
     pub(super) fn executor_gone(&mut self) {
         if !matches!(self, Self::Copied(..)) {
@@ -29,10 +29,10 @@ impl Copying {
     }
 
     /// The operations that the executor was given end with a whole submission.
-    pub(super) fn drained(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn drained(&mut self, effects: &mut dyn ExecutionEffectSink) {
         if *self == Self::Draining {
             *self = Self::Requested;
-            effects.order(Order::CopyState);
+            effects.request(ExecutorRequest::CopyState);
         }
     }
 

@@ -17,14 +17,14 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 
-use super::outstanding::Outstanding;
+use super::outstanding::OutstandingOperations;
 use crate::config::{ExecuteOn, ExecutionConfig};
-use crate::effect::{Effects, ExecutionEffect, ExecutionNotice, Order};
+use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutionNotice, ExecutorRequest};
 
 /// The execution mark and the node's role. They matter only with [`ExecuteOn::Leader`]; otherwise the role
 /// stays `Follows`.
 #[derive(Debug)]
-pub(super) struct Leadership {
+pub(super) struct ExecutionLeadership {
     /// The position of the current mark. It never decreases, and is at most `announced` and the commit index.
     mark: OperationPosition,
     /// The highest index that the node has reported as executed. It is above `mark` while its position is being
@@ -32,9 +32,9 @@ pub(super) struct Leadership {
     announced: OperationIndex,
     /// The position of a mark is being read from disk.
     reading: bool,
-    role: Role,
+    role: ExecutionRole,
     /// The last term in which this process executed; with `Leads`, that term.
-    led: Option<Term>,
+    last_led_term: Option<Term>,
     /// The executor has not released all revoked operations. It gets no others meanwhile.
     revoking: bool,
     /// The executor may retry parked operations, so it has something to revoke even if nothing is outstanding.
@@ -42,7 +42,7 @@ pub(super) struct Leadership {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum ExecutionRole {
     /// The node follows or is disconnected. Nothing is outstanding.
     Follows,
     /// The node leads this term. The position to continue after is not known yet, so nothing is outstanding.
@@ -50,15 +50,15 @@ enum Role {
     Leads(Term),
 }
 
-impl Leadership {
+impl ExecutionLeadership {
     /// Operations up to this position count as executed by all.
     pub(super) fn new(mark: OperationPosition) -> Self {
         Self {
             mark,
             announced: mark.index,
             reading: false,
-            role: Role::Follows,
-            led: None,
+            role: ExecutionRole::Follows,
+            last_led_term: None,
             revoking: false,
             retries_parked: false,
         }
@@ -68,7 +68,7 @@ impl Leadership {
         &self,
         execute_on: ExecuteOn,
         commit: OperationIndex,
-        outstanding: &Outstanding,
+        outstanding: &OutstandingOperations,
     ) {
         let mark = self.mark.index;
         let announced = self.announced;
@@ -76,11 +76,19 @@ impl Leadership {
             mark <= announced && mark <= commit,
             "mark {mark} <= announced {announced} and commit {commit}"
         );
-        if let Role::Leads(term) = self.role {
-            assert_eq!(self.led, Some(term), "the current term is the last that was led");
+        if let ExecutionRole::Leads(term) = self.role {
+            assert_eq!(
+                self.last_led_term,
+                Some(term),
+                "the current term is the last that was led"
+            );
         }
         match execute_on {
-            ExecuteOn::EveryNode => assert_eq!(self.role, Role::Follows, "no replicator executes for all"),
+            ExecuteOn::EveryNode => assert_eq!(
+                self.role,
+                ExecutionRole::Follows,
+                "no replicator executes for all"
+            ),
             ExecuteOn::Leader => assert!(
                 outstanding.is_idle() || self.term().is_some(),
                 "only the leader's replicator executes: {self:?}"
@@ -95,14 +103,13 @@ impl Leadership {
     /// The term in which the node leads and this replicator executes.
     pub(super) fn term(&self) -> Option<Term> {
         match self.role {
-            Role::Leads(term) if !self.revoking => Some(term),
+            ExecutionRole::Leads(term) if !self.revoking => Some(term),
             _ => None,
         }
     }
 
-    /// Whether this replicator executes for all now. It does not while the mark is ahead of the executed position:
-    /// the mark's position is being read, or the executor is about to reach it, and operations up to the mark must
-    /// not be handed out again.
+    /// Whether this replicator now executes on behalf of the cluster. It does not while the mark is ahead of the executed position: the
+    /// mark's position is being read, or the executor is about to reach it, and operations up to the mark must not be handed out again.
     pub(super) fn may_execute(&self, executed: OperationIndex, commit: OperationIndex) -> bool {
         self.term().is_some() && self.announced.min(commit) <= executed
     }
@@ -125,15 +132,15 @@ impl Leadership {
         &mut self,
         leading: LeadershipUpdate,
         config: &ExecutionConfig,
-        outstanding: &mut Outstanding,
-        effects: &mut dyn Effects,
+        outstanding: &mut OutstandingOperations,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         self.announce(leading.execute_after);
         match leading.leads {
-            Some(term) if self.role == Role::Leads(term) => {}
+            Some(term) if self.role == ExecutionRole::Leads(term) => {}
             Some(term) => {
                 self.stop_executing(outstanding, effects);
-                self.role = Role::Begins(term);
+                self.role = ExecutionRole::Begins(term);
             }
             None => {
                 plant!(config.planted, ExecutedWithoutLeading, return);
@@ -143,17 +150,25 @@ impl Leadership {
     }
 
     /// The node no longer leads, or has disconnected.
-    pub(super) fn stop_leading(&mut self, outstanding: &mut Outstanding, effects: &mut dyn Effects) {
-        if self.role != Role::Follows {
-            self.role = Role::Follows;
+    pub(super) fn stop_leading(
+        &mut self,
+        outstanding: &mut OutstandingOperations,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
+        if self.role != ExecutionRole::Follows {
+            self.role = ExecutionRole::Follows;
             self.stop_executing(outstanding, effects);
         }
     }
 
-    fn stop_executing(&mut self, outstanding: &mut Outstanding, effects: &mut dyn Effects) {
+    fn stop_executing(
+        &mut self,
+        outstanding: &mut OutstandingOperations,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         if std::mem::take(&mut self.retries_parked) || !outstanding.is_idle() {
             self.revoking = true;
-            effects.order(Order::Revoke);
+            effects.request(ExecutorRequest::Revoke);
         }
         outstanding.revoke();
     }
@@ -170,9 +185,9 @@ impl Leadership {
     pub(super) fn follow_marks(
         &mut self,
         config: &ExecutionConfig,
-        outstanding: &mut Outstanding,
+        outstanding: &mut OutstandingOperations,
         log: &mut Reader<'_>,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         self.find_mark(outstanding.executed(), log);
         let mark = self.mark.index;
@@ -188,16 +203,16 @@ impl Leadership {
             return;
         }
         match self.role {
-            Role::Begins(term) if mark >= self.announced.min(log.commit()) => {
+            ExecutionRole::Begins(term) if mark >= self.announced.min(log.commit()) => {
                 // Only this replicator can have executed anything in its node's own term.
-                let goes_on = self.led == Some(term) && executed >= mark;
+                let goes_on = self.last_led_term == Some(term) && executed >= mark;
                 plant!(config.planted, MarkIgnored, let goes_on = true);
                 if !goes_on {
                     self.continue_after_mark(outstanding);
                 }
-                self.role = Role::Leads(term);
-                self.led = Some(term);
-                effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesForAll {
+                self.role = ExecutionRole::Leads(term);
+                self.last_led_term = Some(term);
+                effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesAsLeader {
                     node: config.node,
                     term,
                     after: outstanding.executed().index,
@@ -208,7 +223,7 @@ impl Leadership {
         }
     }
 
-    pub(super) fn continue_after_mark(&self, outstanding: &mut Outstanding) {
+    pub(super) fn continue_after_mark(&self, outstanding: &mut OutstandingOperations) {
         if outstanding.executed() != self.mark {
             outstanding.continue_after(self.mark);
         }

@@ -1,8 +1,8 @@
 //! Hands committed operations to the executor, in order and in runs of limited size. It reads the log, and
 //! never changes it.
 //!
-//! A **run** is the consecutive operations of one order. An operation is **outstanding** from then until the executor reports it as
-//! executed. `leadership` explains **marks**.
+//! A **run** is the consecutive operations of one request to the executor. An operation is **outstanding** from that request until the
+//! executor reports it as executed. `leadership` explains **marks**.
 
 mod attachment;
 mod copying;
@@ -22,28 +22,28 @@ use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
 use super::config::ExecutionConfig;
-use super::effect::{NeedsState, SnapshotState};
-use crate::effect::{Effects, Order, Run};
+use super::effect::{ExecutorSnapshotState, ExecutorStateLostError};
+use crate::effect::{ExecutionEffectSink, ExecutorRequest, OperationRun};
 use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
-use attachment::Attachment;
-use copying::Copying;
-use leadership::Leadership;
-use outputs::Fetching;
-use outstanding::Outstanding;
-use submission_end::SubmissionEnd;
+use attachment::ExecutorAttachment;
+use copying::SnapshotCopyPhase;
+use leadership::ExecutionLeadership;
+use outputs::OutputFetchState;
+use outstanding::OutstandingOperations;
+use submission_end::SubmissionEndFinder;
 
 /// Everything that the core knows about the executor.
 #[derive(Debug)]
-pub struct Execution {
+pub struct ExecutionCore {
     config: ExecutionConfig,
-    outstanding: Outstanding,
-    attachment: Attachment,
-    leadership: Leadership,
-    copying: Copying,
-    submission_end: SubmissionEnd,
+    outstanding: OutstandingOperations,
+    attachment: ExecutorAttachment,
+    leadership: ExecutionLeadership,
+    copying: SnapshotCopyPhase,
+    submission_end: SubmissionEndFinder,
     /// The last operation in the state of a state machine, and its earliest deadline then.
     deadline: Option<(OperationIndex, UnixMicros)>,
-    outputs: Fetching,
+    outputs: OutputFetchState,
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
@@ -51,11 +51,11 @@ pub struct Execution {
     held: Option<OperationPosition>,
     /// The node's snapshots cover the operations up to here.
     covered: OperationIndex,
-    /// See [`Execution::take_counted`].
+    /// See [`ExecutionCore::take_counted`].
     counted: Option<Range<OperationIndex>>,
 }
 
-impl Execution {
+impl ExecutionCore {
     /// Continues after the executed position and the mark that are on disk.
     pub fn new(
         config: ExecutionConfig,
@@ -63,14 +63,14 @@ impl Execution {
         mark: Option<OperationPosition>,
     ) -> Self {
         Self {
-            outstanding: Outstanding::new(executed),
-            attachment: Attachment::new(config.executor),
+            outstanding: OutstandingOperations::new(executed),
+            attachment: ExecutorAttachment::new(config.executor),
             // Without a mark, every replicator has executed these operations.
-            leadership: Leadership::new(mark.unwrap_or(executed)),
-            copying: Copying::default(),
-            submission_end: SubmissionEnd::default(),
+            leadership: ExecutionLeadership::new(mark.unwrap_or(executed)),
+            copying: SnapshotCopyPhase::default(),
+            submission_end: SubmissionEndFinder::default(),
             deadline: None,
-            outputs: Fetching::default(),
+            outputs: OutputFetchState::default(),
             executed_by_parent: OperationIndex(0),
             held: None,
             covered: OperationIndex(0),
@@ -85,7 +85,7 @@ impl Execution {
         self.leadership
             .assert_invariants(self.config.execute_on, commit, &self.outstanding);
         assert!(
-            self.outstanding.is_idle() || self.attachment.is_agreed(),
+            self.outstanding.is_idle() || self.attachment.is_in_sync(),
             "an executor has operations only while its state agrees: {:?}",
             self.attachment
         );
@@ -170,7 +170,7 @@ impl Execution {
         self.is_on_leader().then(|| self.leadership.mark())
     }
 
-    /// The term in which the node leads and this replicator executes for all.
+    /// The term in which the node leads and this replicator executes on behalf of the cluster.
     pub fn leader_term(&self) -> Option<Term> {
         self.leadership.term()
     }
@@ -181,7 +181,7 @@ impl Execution {
     }
 
     /// The executor has no operations, and none are being read for it.
-    pub fn is_quiet(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.outstanding.is_idle() && !self.outstanding.is_reading()
     }
 
@@ -197,7 +197,7 @@ impl Execution {
     fn may_execute(&self, commit: OperationIndex) -> bool {
         let is_responsible =
             !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
-        !self.outstanding.is_reading() && self.attachment.is_agreed() && is_responsible
+        !self.outstanding.is_reading() && self.attachment.is_in_sync() && is_responsible
     }
 
     /// Whether another run of the maximum size would exceed the executor's limits. The executor may still have room for a smaller run.
@@ -208,7 +208,7 @@ impl Execution {
     }
 
     /// Hands out committed operations while the executor has room.
-    pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+    pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.config.executor == ExecutorKind::None {
             return self.count_as_executed(log);
         }
@@ -258,15 +258,15 @@ impl Execution {
         run: Vec<LogOperation>,
         commit: OperationIndex,
         is_paused: bool,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         if self.outstanding.end_read() && !is_paused && self.may_execute(commit) {
             self.hand_out(run, effects);
         }
     }
 
-    fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn Effects) {
-        let stops_at_end = self.copying == Copying::Draining || self.is_full();
+    fn hand_out(&mut self, mut operations: Vec<LogOperation>, effects: &mut dyn ExecutionEffectSink) {
+        let stops_at_end = self.copying == SnapshotCopyPhase::Draining || self.is_full();
         let submission_end = if stops_at_end {
             operations.iter().position(LogOperation::ends_submission)
         } else {
@@ -278,7 +278,7 @@ impl Execution {
         }
         self.outstanding.hand_out(&operations);
         let leader_term = self.leader_term();
-        effects.order(Order::Execute(Run {
+        effects.request(ExecutorRequest::Execute(OperationRun {
             operations,
             leader_term,
         }));
@@ -324,7 +324,7 @@ impl Execution {
         ours: ClusterId,
         parent: Option<Parent>,
         is_node_connected: bool,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
         self.attachment.check(ours, parent, is_node_connected, effects)
     }
@@ -333,18 +333,18 @@ impl Execution {
     pub fn adopt_when_known(
         &mut self,
         log: &mut Reader<'_>,
-        effects: &mut dyn Effects,
-    ) -> Result<(), NeedsState> {
+        effects: &mut dyn ExecutionEffectSink,
+    ) -> Result<(), ExecutorStateLostError> {
         self.attachment
             .adopt_when_known(&self.config, &mut self.outstanding, log, effects)
     }
 
-    /// Takes the result of a read for [`Purpose::Adoption`]. The log begins after `base` now.
+    /// Takes the result of a read for [`DiskReadPurpose::Adoption`]. The log begins after `base` now.
     pub fn adoption_read_back(
         &mut self,
         operations: &[LogOperation],
         base: OperationIndex,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         self.attachment
             .read_back(operations, base, &self.config, &mut self.outstanding, effects);
@@ -376,7 +376,7 @@ impl Execution {
     }
 
     /// Follows a checked report of the node, if only the leader's replicator executes.
-    pub fn leading(&mut self, leading: LeadershipUpdate, effects: &mut dyn Effects) {
+    pub fn leading(&mut self, leading: LeadershipUpdate, effects: &mut dyn ExecutionEffectSink) {
         if leading.leads.is_some() {
             self.leadership.announce(self.covered);
         }
@@ -384,8 +384,8 @@ impl Execution {
             .reported(leading, &self.config, &mut self.outstanding, effects);
     }
 
-    /// Without its node, a replicator does not execute for all.
-    pub fn node_disconnected(&mut self, effects: &mut dyn Effects) {
+    /// Without its node, a replicator does not execute on behalf of the cluster.
+    pub fn node_disconnected(&mut self, effects: &mut dyn ExecutionEffectSink) {
         self.submission_end.abandon();
         self.outputs_wanted(None);
         self.leadership.stop_leading(&mut self.outstanding, effects);
@@ -397,19 +397,19 @@ impl Execution {
     }
 
     /// Moves the executed position to the mark, and begins to execute if the node leads.
-    pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+    pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.is_on_leader() {
             self.leadership
                 .follow_marks(&self.config, &mut self.outstanding, log, effects);
         }
     }
 
-    /// Takes the result of a read for [`Purpose::Mark`].
+    /// Takes the result of a read for [`DiskReadPurpose::ExecutionMark`].
     pub fn mark_read_back(&mut self, operations: &[LogOperation]) {
         self.leadership.read_back(operations);
     }
 
-    /// Takes the result of a read for [`Purpose::SubmissionEnd`].
+    /// Takes the result of a read for [`DiskReadPurpose::SubmissionEnd`].
     pub fn submission_end_read_back(&mut self, operations: &[LogOperation]) {
         self.submission_end.read_back(operations);
     }
@@ -482,22 +482,22 @@ impl Execution {
         on_disk: OperationPosition,
         kept: OperationIndex,
         log: &mut Reader<'_>,
-        effects: &mut dyn Effects,
-    ) -> Option<(OperationPosition, SnapshotState)> {
+        effects: &mut dyn ExecutionEffectSink,
+    ) -> Option<(OperationPosition, ExecutorSnapshotState)> {
         let executor = self.config.executor;
         if !executor.has_state() {
             let position = self.submission_end(self.final_executed(on_disk), log)?;
             return (position.index > OperationIndex(0))
-                .then(|| (position, SnapshotState::Whole(executor.empty_state())));
+                .then(|| (position, ExecutorSnapshotState::Whole(executor.empty_state())));
         }
         let durable = self.durable_executed(on_disk).index;
-        let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
+        let can_copy = self.attachment.is_in_sync() && self.executed().index > OperationIndex(0);
         let copied = self.copying.take_or_drain(durable, kept, can_copy);
-        if self.copying == Copying::Draining && can_copy && self.is_drained(log) {
+        if self.copying == SnapshotCopyPhase::Draining && can_copy && self.is_drained(log) {
             self.copying.drained(effects);
         }
         let (position, bytes) = copied?;
-        let state = SnapshotState::Copied {
+        let state = ExecutorSnapshotState::Copied {
             header: executor.header(),
             bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
         };
@@ -516,7 +516,7 @@ impl Execution {
         }
     }
 
-    /// See [`SubmissionEnd::at_or_before`].
+    /// See [`SubmissionEndFinder::at_or_before`].
     fn submission_end(
         &mut self,
         position: OperationPosition,

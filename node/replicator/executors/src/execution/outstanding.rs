@@ -8,20 +8,20 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 /// The operations that the executor was given and has not executed. In every state,
 /// `executed ≤ given ≤ commit`.
 #[derive(Debug)]
-pub(super) struct Outstanding {
-    /// Everything up to here is executed. It goes back only by [`Outstanding::continue_after`].
+pub(super) struct OutstandingOperations {
+    /// Everything up to here is executed. It goes back only by [`OutstandingOperations::continue_after`].
     executed: OperationPosition,
     /// Consecutive operations directly after `executed`, each with its weight.
     handed_out: VecDeque<(OperationPosition, usize)>,
     /// The sum of those weights.
     bytes: usize,
-    next_run: NextRun,
+    next_run: NextRunReadState,
     /// Whether the last given operation ends its submission; `None` if only its position is known.
     given_ends_submission: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NextRun {
+enum NextRunReadState {
     NotRequested,
     /// It is being read from disk, and begins directly after the given operations.
     Reading,
@@ -29,13 +29,13 @@ enum NextRun {
     Outdated,
 }
 
-impl Outstanding {
+impl OutstandingOperations {
     pub(super) fn new(executed: OperationPosition) -> Self {
         Self {
             executed,
             handed_out: VecDeque::new(),
             bytes: 0,
-            next_run: NextRun::NotRequested,
+            next_run: NextRunReadState::NotRequested,
             given_ends_submission: None,
         }
     }
@@ -75,7 +75,7 @@ impl Outstanding {
     }
 
     pub(super) fn is_reading(&self) -> bool {
-        self.next_run != NextRun::NotRequested
+        self.next_run != NextRunReadState::NotRequested
     }
 
     pub(super) fn operations(&self) -> usize {
@@ -87,12 +87,12 @@ impl Outstanding {
     }
 
     pub(super) fn begin_read(&mut self) {
-        self.next_run = NextRun::Reading;
+        self.next_run = NextRunReadState::Reading;
     }
 
     /// Returns whether the run that was read is still next.
     pub(super) fn end_read(&mut self) -> bool {
-        std::mem::replace(&mut self.next_run, NextRun::NotRequested) != NextRun::Outdated
+        std::mem::replace(&mut self.next_run, NextRunReadState::NotRequested) != NextRunReadState::Outdated
     }
 
     pub(super) fn hand_out(&mut self, run: &[LogOperation]) {
@@ -126,7 +126,7 @@ impl Outstanding {
         self.bytes = 0;
         self.given_ends_submission = None;
         if self.is_reading() {
-            self.next_run = NextRun::Outdated;
+            self.next_run = NextRunReadState::Outdated;
         }
     }
 

@@ -11,8 +11,8 @@ const STEP: u64 = 32;
 
 /// A search backwards through the log, which ends after at most one submission.
 #[derive(Debug, Default)]
-pub(super) struct SubmissionEnd {
-    search: Option<Search>,
+pub(super) struct SubmissionEndFinder {
+    search: Option<SubmissionEndSearch>,
     /// Operations are being read from disk. Meanwhile no other search begins.
     reading: bool,
     /// `search` has waited for the disk, and its result was not returned yet.
@@ -20,7 +20,7 @@ pub(super) struct SubmissionEnd {
 }
 
 #[derive(Debug)]
-struct Search {
+struct SubmissionEndSearch {
     /// Where the search began.
     target: OperationIndex,
     /// The current step covers the operations from `first` to `last`, and none above it up to `target` ends a submission.
@@ -32,7 +32,7 @@ struct Search {
     found: Option<OperationPosition>,
 }
 
-impl SubmissionEnd {
+impl SubmissionEndFinder {
     /// The last end of a submission at or before a committed `position`. `None` while the disk is read, and if that end was compacted.
     ///
     /// A search that waits for the disk continues even if `position` advances, so that it ends under any load. Its result is then an
@@ -56,7 +56,7 @@ impl SubmissionEnd {
             (search.target == position.index || has_waited && search.target < position.index)
                 && search.first > base
         });
-        let mut search = search.unwrap_or_else(|| Search::at(position.index));
+        let mut search = search.unwrap_or_else(|| SubmissionEndSearch::at(position.index));
         loop {
             if search.next > search.last && search.found.is_none() && search.last > base {
                 search.step_back(base);
@@ -101,7 +101,7 @@ impl SubmissionEnd {
     }
 }
 
-impl Search {
+impl SubmissionEndSearch {
     /// Most operations end their submission, so the first step has only one.
     fn at(target: OperationIndex) -> Self {
         Self {

@@ -4,8 +4,8 @@
 //! take those of a snapshot, a spare file is filled and replaces the current file. The manifest says which file counts, and
 //! how much of it.
 //!
-//! A copy has the failures up to the time when it was made. The latest failures are in a file of their own. They only inform people, so
-//! neither a full disk nor the corruption of that file holds anything up.
+//! A copy has the failures up to the time when it was made. The latest failures are in a file of their own. They are only informational, so
+//! neither a full disk nor the corruption of that file blocks anything.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
 
-use super::format::{self, FRAME_BYTES_MAX, Failures, Manifest};
-use crate::effect::{Effects, ExecutionEffect};
+use super::format::{self, FRAME_BYTES_MAX, ParkedFailureRecord, ParkingManifest};
+use crate::effect::{ExecutionEffect, ExecutionEffectSink};
 
 /// ID of the operations on these files. Those of the log count from 1.
 pub const PARKING_FILES: OpId = OpId(u64::MAX - 1);
@@ -32,11 +32,11 @@ const FIRST: FileName = FileName::named("parked-a");
 const SECOND: FileName = FileName::named("parked-b");
 
 /// The frames of copies, with the indexes of their operations.
-pub(super) type Frames = Vec<(OperationIndex, Bytes)>;
+pub(super) type ParkedOperationFrames = Vec<(OperationIndex, Bytes)>;
 
-/// A file with copies.
+/// A file with copies of parked operations.
 #[derive(Debug)]
-struct Copies {
+struct ParkedOperationsFile {
     name: FileName,
     /// The length that is on disk.
     bytes: u64,
@@ -44,7 +44,7 @@ struct Copies {
     frames: BTreeMap<OperationIndex, (u64, usize)>,
 }
 
-impl Copies {
+impl ParkedOperationsFile {
     fn new(name: FileName) -> Self {
         Self {
             name,
@@ -61,8 +61,8 @@ impl Copies {
 
 /// The purpose of the pending disk operation.
 #[derive(Debug)]
-enum Purpose {
-    Append(FileName, Frames),
+enum ParkingIoPurpose {
+    Append(FileName, ParkedOperationFrames),
     Manifest(Bytes),
     Errors(Bytes),
     /// These frames, each with its offset in the data and its length.
@@ -72,37 +72,37 @@ enum Purpose {
 
 /// The state of the file that is not the current file.
 #[derive(Debug)]
-enum Other {
+enum SpareFileState {
     Absent,
     /// It is being filled.
-    Spare(Copies),
+    Spare(ParkedOperationsFile),
     /// The manifest on disk may still refer to it.
     Replaced,
     /// It has to be removed.
-    Useless,
+    Obsolete,
 }
 
 #[derive(Debug)]
-pub(super) struct Files {
-    current: Copies,
-    other: Other,
+pub(super) struct ParkingFiles {
+    current: ParkedOperationsFile,
+    other: SpareFileState,
     /// The manifest on disk; empty if there is one that has to be written again.
     manifest: Option<Bytes>,
     /// The file with the latest failures on disk; empty if there is none.
     errors: Bytes,
-    pending: Option<(Op, Purpose)>,
-    /// The pending operation has failed for lack of space, and waits for [`Files::retry`].
+    pending: Option<(Op, ParkingIoPurpose)>,
+    /// The pending operation has failed for lack of space, and waits for [`ParkingFiles::retry`].
     waits_for_space: bool,
     /// The last operation has failed for lack of space.
     is_full: bool,
 }
 
-impl Files {
+impl ParkingFiles {
     /// Reads the manifest, and passes every copy to `visit`.
     pub(super) fn open(
         disk: &mut dyn Disk,
-        mut visit: impl FnMut(&LogOperation, Failures),
-    ) -> Result<(Self, Option<(Manifest, ParkedSet)>), OpenError> {
+        mut visit: impl FnMut(&LogOperation, ParkedFailureRecord),
+    ) -> Result<(Self, Option<(ParkingManifest, ParkedSet)>), OpenError> {
         let directory = disk.directory();
         let corrupt = |file: FileName, offset, problem: anyhow::Error| OpenError::Corrupt {
             file: format!("{directory}/{file}"),
@@ -114,8 +114,8 @@ impl Files {
             read => read?,
         };
         let mut files = Self {
-            current: Copies::new(FIRST),
-            other: Other::Absent,
+            current: ParkedOperationsFile::new(FIRST),
+            other: SpareFileState::Absent,
             manifest: None,
             errors,
             pending: None,
@@ -126,9 +126,10 @@ impl Files {
             Err(error) if error.kind == DiskErrorKind::Missing => return Ok((files, None)),
             read => read?,
         };
-        let (manifest, set) = Manifest::decode(manifest).map_err(|problem| corrupt(MANIFEST, 0, problem))?;
+        let (manifest, set) =
+            ParkingManifest::decode(manifest).map_err(|problem| corrupt(MANIFEST, 0, problem))?;
         let name = if manifest.in_second_file { SECOND } else { FIRST };
-        let mut copies = Copies::new(name);
+        let mut copies = ParkedOperationsFile::new(name);
         while copies.bytes < manifest.file_bytes {
             let start = copies.bytes;
             let left = usize::try_from(manifest.file_bytes - start).unwrap_or(usize::MAX);
@@ -155,7 +156,7 @@ impl Files {
         files.current = copies;
         // The process may have ended before the rename of the manifest was durable. So the other file is kept until the manifest has been
         // written again.
-        files.other = Other::Replaced;
+        files.other = SpareFileState::Replaced;
         files.manifest = Some(Bytes::new());
         Ok((files, Some((manifest, set))))
     }
@@ -200,16 +201,16 @@ impl Files {
         if self.current.name == FIRST { SECOND } else { FIRST }
     }
 
-    fn start(&mut self, op: Op, purpose: Purpose, effects: &mut dyn Effects) {
+    fn start(&mut self, op: Op, purpose: ParkingIoPurpose, effects: &mut dyn ExecutionEffectSink) {
         assert!(self.is_idle(), "one operation is pending at a time");
         effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone()));
         self.pending = Some((op, purpose));
     }
 
     /// Appends copies to the spare file if there is one, and otherwise to the current file.
-    pub(super) fn append(&mut self, frames: Frames, effects: &mut dyn Effects) {
+    pub(super) fn append(&mut self, frames: ParkedOperationFrames, effects: &mut dyn ExecutionEffectSink) {
         let target = match &self.other {
-            Other::Spare(spare) => spare,
+            SpareFileState::Spare(spare) => spare,
             _ => &self.current,
         };
         let file = target.name;
@@ -228,11 +229,15 @@ impl Files {
                 data: vec![data],
             },
         };
-        self.start(op, Purpose::Append(file, frames), effects);
+        self.start(op, ParkingIoPurpose::Append(file, frames), effects);
     }
 
     /// Reads the copies of the first of these operations: at least one, and further ones that follow it closely in the file.
-    pub(super) fn read(&mut self, indexes: impl Iterator<Item = OperationIndex>, effects: &mut dyn Effects) {
+    pub(super) fn read(
+        &mut self,
+        indexes: impl Iterator<Item = OperationIndex>,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         let mut start = None;
         let mut end = 0;
         let mut frames = Vec::new();
@@ -255,7 +260,7 @@ impl Files {
             offset: start.expect("the first operation has a copy"),
             length: end,
         };
-        self.start(op, Purpose::Read(frames), effects);
+        self.start(op, ParkingIoPurpose::Read(frames), effects);
     }
 
     /// Makes `set` durable, with all copies so far. Returns whether it is; otherwise call it again once the files are idle.
@@ -264,9 +269,9 @@ impl Files {
         set: &ParkedSet,
         on_leader: bool,
         holds_parked: bool,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) -> bool {
-        let manifest = Manifest {
+        let manifest = ParkingManifest {
             on_leader,
             holds_parked,
             in_second_file: self.current.name == SECOND,
@@ -276,8 +281,8 @@ impl Files {
         // A replicator that has never passed an operation without executing it has no files.
         let is_needless = self.manifest.is_none() && set.is_empty() && self.current.bytes == 0;
         if is_needless || self.manifest.as_ref() == Some(&data) {
-            if matches!(self.other, Other::Replaced) {
-                self.other = Other::Useless;
+            if matches!(self.other, SpareFileState::Replaced) {
+                self.other = SpareFileState::Obsolete;
             }
             return true;
         }
@@ -285,17 +290,17 @@ impl Files {
             file: MANIFEST,
             data: data.clone(),
         };
-        self.start(op, Purpose::Manifest(data), effects);
+        self.start(op, ParkingIoPurpose::Manifest(data), effects);
         false
     }
 
     /// The latest failures on disk.
-    pub(super) fn errors(&self) -> Vec<(OperationIndex, Failures)> {
+    pub(super) fn errors(&self) -> Vec<(OperationIndex, ParkedFailureRecord)> {
         format::decode_errors(self.errors.clone()).unwrap_or_default()
     }
 
     /// Replaces the file with the latest failures. Returns whether that needs a disk operation.
-    pub(super) fn save_errors(&mut self, data: Bytes, effects: &mut dyn Effects) -> bool {
+    pub(super) fn save_errors(&mut self, data: Bytes, effects: &mut dyn ExecutionEffectSink) -> bool {
         if data == self.errors {
             return false;
         }
@@ -307,52 +312,52 @@ impl Files {
                 data: data.clone(),
             }
         };
-        self.start(op, Purpose::Errors(data), effects);
+        self.start(op, ParkingIoPurpose::Errors(data), effects);
         true
     }
 
     /// Begins to remove the file that is no longer needed. Returns false if there is none.
-    pub(super) fn tidy(&mut self, effects: &mut dyn Effects) -> bool {
-        let is_useless = matches!(self.other, Other::Useless);
+    pub(super) fn remove_obsolete(&mut self, effects: &mut dyn ExecutionEffectSink) -> bool {
+        let is_useless = matches!(self.other, SpareFileState::Obsolete);
         if is_useless {
             let file = self.other_name();
-            self.start(Op::Remove { file }, Purpose::Remove, effects);
+            self.start(Op::Remove { file }, ParkingIoPurpose::Remove, effects);
         }
         is_useless
     }
 
     pub(super) fn can_begin_spare(&self) -> bool {
-        matches!(self.other, Other::Absent) && self.is_idle()
+        matches!(self.other, SpareFileState::Absent) && self.is_idle()
     }
 
     pub(super) fn begin_spare(&mut self) {
         assert!(self.can_begin_spare(), "the other file is free");
-        self.other = Other::Spare(Copies::new(self.other_name()));
+        self.other = SpareFileState::Spare(ParkedOperationsFile::new(self.other_name()));
     }
 
     pub(super) fn abandon_spare(&mut self) {
-        if matches!(self.other, Other::Spare(_)) {
-            self.other = Other::Useless;
+        if matches!(self.other, SpareFileState::Spare(_)) {
+            self.other = SpareFileState::Obsolete;
         }
     }
 
     /// The spare file becomes the current file. The next manifest makes that durable.
     pub(super) fn take_spare(&mut self) {
-        match std::mem::replace(&mut self.other, Other::Replaced) {
-            Other::Spare(spare) => self.current = spare,
+        match std::mem::replace(&mut self.other, SpareFileState::Replaced) {
+            SpareFileState::Spare(spare) => self.current = spare,
             other => unreachable!("there is a spare file, not {other:?}"),
         }
     }
 
     /// Repeats an operation that has failed for lack of space.
-    pub(super) fn retry(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn retry(&mut self, effects: &mut dyn ExecutionEffectSink) {
         if !std::mem::take(&mut self.waits_for_space) {
             return;
         }
         match &self.pending {
             // The append was for a spare file that has been abandoned since.
-            Some((_, Purpose::Append(file, _)))
-                if *file != self.current.name && !matches!(self.other, Other::Spare(_)) =>
+            Some((_, ParkingIoPurpose::Append(file, _)))
+                if *file != self.current.name && !matches!(self.other, SpareFileState::Spare(_)) =>
             {
                 self.pending = None;
                 self.is_full = false;
@@ -363,32 +368,35 @@ impl Files {
     }
 
     /// Takes the result of the pending operation, and returns the frames if it was a read. An error is fatal.
-    pub(super) fn done(&mut self, result: Result<Outcome, DiskError>) -> anyhow::Result<Frames> {
+    pub(super) fn done(
+        &mut self,
+        result: Result<Outcome, DiskError>,
+    ) -> anyhow::Result<ParkedOperationFrames> {
         self.is_full = false;
         if matches!(&result, Err(error) if error.kind == DiskErrorKind::Full) {
             // The next save writes the errors again.
             self.pending
-                .take_if(|(_, purpose)| matches!(purpose, Purpose::Errors(_)));
+                .take_if(|(_, purpose)| matches!(purpose, ParkingIoPurpose::Errors(_)));
             self.is_full = self.pending.is_some();
             self.waits_for_space = self.pending.is_some();
             return Ok(Vec::new());
         }
         let outcome = result.map_err(anyhow::Error::msg)?;
         match (self.pending.take().map(|(_, purpose)| purpose), outcome) {
-            (Some(Purpose::Append(file, frames)), _) => {
+            (Some(ParkingIoPurpose::Append(file, frames)), _) => {
                 let copies = match &mut self.other {
                     _ if file == self.current.name => &mut self.current,
-                    Other::Spare(spare) => spare,
+                    SpareFileState::Spare(spare) => spare,
                     _ => return Ok(Vec::new()),
                 };
                 for (index, frame) in frames {
                     copies.add(index, frame.len());
                 }
             }
-            (Some(Purpose::Manifest(data)), _) => self.manifest = Some(data),
-            (Some(Purpose::Errors(data)), _) => self.errors = data,
-            (Some(Purpose::Remove), _) => self.other = Other::Absent,
-            (Some(Purpose::Read(frames)), Outcome::Data(data)) => {
+            (Some(ParkingIoPurpose::Manifest(data)), _) => self.manifest = Some(data),
+            (Some(ParkingIoPurpose::Errors(data)), _) => self.errors = data,
+            (Some(ParkingIoPurpose::Remove), _) => self.other = SpareFileState::Absent,
+            (Some(ParkingIoPurpose::Read(frames)), Outcome::Data(data)) => {
                 let frames = frames.into_iter().map(|(index, at, length)| {
                     let mut from = data.clone();
                     from.advance(at.min(from.len()));

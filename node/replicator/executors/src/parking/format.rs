@@ -3,7 +3,7 @@
 //!
 //! | | frames |
 //! | --- | --- |
-//! | file `parked` | one [`Manifest`] |
+//! | file `parked` | one [`ParkingManifest`] |
 //! | file `parked-a` or `parked-b` | a [copy](encode_copy) of each operation, up to the length in the manifest |
 //! | file `parked-errors` | one with the [latest failures](encode_errors), which version 0.2.0 ignores |
 //! | state in a snapshot, after its header | the set, and then the frames of such a file |
@@ -33,14 +33,14 @@ const SECOND_FILE: u8 = 4;
 
 /// The failed attempts of a parked operation, as far as this replicator knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Failures {
+pub(super) struct ParkedFailureRecord {
     pub(super) attempts: u64,
     pub(super) error: String,
     /// The leader's term at the last of them; 0 if every replicator executes, or if that is unknown. A copy does not have it.
     pub(super) term: Term,
 }
 
-impl Failures {
+impl ParkedFailureRecord {
     /// Takes what the executor reports. Returns whether that is worth a save: a further attempt with the same error is not.
     pub(super) fn update(&mut self, reported: Self) -> bool {
         if (self.attempts, &self.error) == (reported.attempts, &reported.error) {
@@ -77,7 +77,7 @@ impl Failures {
 
 /// The file that is replaced as a whole, and thereby makes a change durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Manifest {
+pub(super) struct ParkingManifest {
     /// The set is that of the cluster, because only the leader's replicator executes.
     pub(super) on_leader: bool,
     /// There are copies of parked operations, which the committed set need not have yet.
@@ -87,7 +87,7 @@ pub(super) struct Manifest {
     pub(super) file_bytes: u64,
 }
 
-impl Manifest {
+impl ParkingManifest {
     /// A frame with `version u8, flags u8, file_bytes u64` and the set.
     pub(super) fn encode(&self, set: &ParkedSet) -> Bytes {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -144,7 +144,7 @@ fn whole_set(mut from: Bytes) -> anyhow::Result<ParkedSet> {
 }
 
 /// A frame with the failures so far, and the operation as in the log.
-pub(super) fn encode_copy(operation: LogOperation, failures: &Failures) -> Bytes {
+pub(super) fn encode_copy(operation: LogOperation, failures: &ParkedFailureRecord) -> Bytes {
     let mut out = Vec::new();
     put_frame(&mut out, |out| {
         failures.encode(out);
@@ -153,16 +153,19 @@ pub(super) fn encode_copy(operation: LogOperation, failures: &Failures) -> Bytes
     out.into()
 }
 
-pub(super) fn decode_copy(frame: &Bytes) -> anyhow::Result<(LogOperation, Failures)> {
+pub(super) fn decode_copy(frame: &Bytes) -> anyhow::Result<(LogOperation, ParkedFailureRecord)> {
     let mut from = body(frame);
-    let failures = Failures::decode(&mut from, Term(0)).context("a parked operation is cut short")?;
+    let failures =
+        ParkedFailureRecord::decode(&mut from, Term(0)).context("a parked operation is cut short")?;
     let OperationRecord(operation) = OperationRecord::decode(from).map_err(anyhow::Error::msg)?;
     Ok((operation, failures))
 }
 
 /// A frame with `version u8`, and then `index u64, term u64` and the failures of each operation that has an error, as far as they fit.
 /// Empty if none has an error.
-pub(super) fn encode_errors<'a>(all: impl Iterator<Item = (OperationIndex, &'a Failures)>) -> Bytes {
+pub(super) fn encode_errors<'a>(
+    all: impl Iterator<Item = (OperationIndex, &'a ParkedFailureRecord)>,
+) -> Bytes {
     let mut failed = all.filter(|(_, failures)| !failures.error.is_empty()).peekable();
     let mut out = Vec::new();
     if failed.peek().is_some() {
@@ -179,14 +182,17 @@ pub(super) fn encode_errors<'a>(all: impl Iterator<Item = (OperationIndex, &'a F
 }
 
 /// Decodes a whole file; `None` if it is corrupt, or of another version.
-pub(super) fn decode_errors(mut file: Bytes) -> Option<Vec<(OperationIndex, Failures)>> {
+pub(super) fn decode_errors(mut file: Bytes) -> Option<Vec<(OperationIndex, ParkedFailureRecord)>> {
     let mut from = body(&take_frame(&mut file).ok()??);
     from.try_get_u8().ok().filter(|version| *version == VERSION)?;
     let mut errors = Vec::new();
     while !from.is_empty() {
         let index = from.try_get_u64_le().ok()?;
         let term = from.try_get_u64_le().ok()?;
-        errors.push((OperationIndex(index), Failures::decode(&mut from, Term(term))?));
+        errors.push((
+            OperationIndex(index),
+            ParkedFailureRecord::decode(&mut from, Term(term))?,
+        ));
     }
     Some(errors)
 }
@@ -232,9 +238,9 @@ pub fn fuzz(bytes: &[u8]) {
             let again = encode_errors(errors.iter().map(|(index, failures)| (*index, failures)));
             assert!(again.is_empty() || decode_errors(again).is_some());
         }
-        if let Ok((manifest, set)) = Manifest::decode(input.clone()) {
+        if let Ok((manifest, set)) = ParkingManifest::decode(input.clone()) {
             assert_eq!(
-                Manifest::decode(manifest.encode(&set)).ok(),
+                ParkingManifest::decode(manifest.encode(&set)).ok(),
                 Some((manifest, set))
             );
         }
@@ -260,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_file_of_errors_has_the_oldest_that_fit() {
-        let failures = Failures {
+        let failures = ParkedFailureRecord {
             attempts: 1,
             error: "x".repeat(2 * ERROR_BYTES_MAX),
             term: Term(3),
@@ -277,7 +283,7 @@ mod tests {
     fn every_changed_or_missing_byte_is_noticed() {
         let mut set = ParkedSet::default();
         set.set(OperationIndex(7), Some(OperationState::GivenUp));
-        let manifest = Manifest {
+        let manifest = ParkingManifest {
             on_leader: true,
             holds_parked: false,
             in_second_file: true,
@@ -291,7 +297,7 @@ mod tests {
             attributes: None,
             is_erased: false,
         };
-        let failures = Failures {
+        let failures = ParkedFailureRecord {
             attempts: 3,
             error: "status 400".to_owned(),
             term: Term(0),
@@ -303,7 +309,7 @@ mod tests {
         );
         let file = manifest.encode(&set);
         let copy = encode_copy(operation.clone(), &failures);
-        assert_eq!(Manifest::decode(file.clone()).unwrap(), (manifest, set));
+        assert_eq!(ParkingManifest::decode(file.clone()).unwrap(), (manifest, set));
         assert_eq!(decode_copy(&copy).unwrap(), (operation, failures));
         for frame in [file, copy, errors] {
             for at in 0..frame.len() {

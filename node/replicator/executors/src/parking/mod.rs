@@ -15,7 +15,7 @@
 //! A **save** makes a set durable, together with the copies of its parked operations. The **settled** set is the one that the next epoch
 //! would start from. A drop or a skip is **undecided** until it is durable.
 //!
-//! `durability` has the order of these steps, and [`Parking::assert_invariants`] checks it after each event.
+//! `durability` has the order of these steps, and [`ParkingCore::assert_invariants`] checks it after each event.
 //!
 //! A drop or a skip is final, so nobody learns of it before it is durable: the next epoch might deliver the operation after all.
 //!
@@ -43,25 +43,28 @@ use raftlog_replicate_log::{
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 
 use super::config::ExecutionConfig;
-use super::effect::{ExecutionNotice, SnapshotState};
-use super::execution::Execution;
-use crate::effect::{CommandError, Effects, ExecutionEffect, Order};
-use crate::scheduler::{Change, Command, CommandId, ParkedStatus, Refused, Report, Takeover};
-use commands::Commands;
-use durability::{Durable, Step, Wait};
+use super::effect::{ExecutionNotice, ExecutorSnapshotState};
+use super::execution::ExecutionCore;
+use crate::effect::{ExecutionEffect, ExecutionEffectSink, ExecutorCommandError, ExecutorRequest};
+use crate::scheduler::{
+    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, ParkedStatus, SchedulerParkingChange,
+    SchedulerReport, SchedulerTakeover,
+};
+use commands::PendingAdminCommands;
+use durability::{DurabilityWait, ParkingDurability, ParkingSaveStep};
 
 pub use files::PARKING_FILES;
-use format::Failures;
+use format::ParkedFailureRecord;
 #[cfg(feature = "fuzzing")]
 pub use format::fuzz;
-use store::{Details, Store};
-pub use view::{Listed, Obstacle, ParkedCounts, ParkedPage};
+use store::{ParkedOperationDetails, ParkingStore};
+pub use view::{ListedParkedOperation, ParkedCounts, ParkedPage, ParkingObstacle};
 
 /// The parked set of this replicator, and the copies of its operations.
 #[derive(Debug)]
-pub struct Parking {
+pub struct ParkingCore {
     config: ExecutionConfig,
-    store: Store,
+    store: ParkingStore,
     /// The set that the next epoch starts from.
     settled: Arc<ParkedSet>,
     /// The mark that `settled` belongs to. It never decreases.
@@ -70,33 +73,33 @@ pub struct Parking {
     cleared: OperationIndex,
     /// Marks record the parked set: only the leader's replicator executes, and feature level 3 is known to be committed.
     is_replicated: bool,
-    epoch: Option<Epoch>,
-    node: Option<FromNode>,
+    epoch: Option<ParkingEpoch>,
+    node: Option<NodeParkingUpdates>,
     /// The step of the latest change of either set.
-    latest_step: Step,
+    latest_step: ParkingSaveStep,
     /// The step of the latest change of `settled`. It is never before `latest_step`.
-    settled_step: Step,
-    /// Present from the beginning of a save until its end. No change is at [`Step::Saving`] without it.
-    saving: Option<Saving>,
+    settled_step: ParkingSaveStep,
+    /// Present from the beginning of a save until its end. No change is at [`ParkingSaveStep::Saving`] without it.
+    saving: Option<ParkingSaveState>,
     /// The delay of writes has passed.
     is_due: bool,
     /// The version of the last report to the node.
     version: u64,
-    commands: Commands,
+    commands: PendingAdminCommands,
     counts: ParkedCounts,
     /// How often the whole set was counted: after each save, and when an epoch began or ended.
     revision: u64,
 }
 
 #[derive(Debug)]
-struct Epoch {
+struct ParkingEpoch {
     /// `None` if every replicator executes.
     term: Option<Term>,
     set: Arc<ParkedSet>,
     /// The set that clients are shown: `set` without the drops and skips of `undecided`.
-    shown: ParkedSet,
+    visible: ParkedSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
-    undecided: Vec<(Wait, Vec<(OperationIndex, OperationState)>)>,
+    undecided: Vec<(DurabilityWait, Vec<(OperationIndex, OperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(ReplicatorStreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
@@ -106,31 +109,31 @@ struct Epoch {
 
 /// The latest messages on the open stream.
 #[derive(Debug)]
-struct FromNode {
+struct NodeParkingUpdates {
     stream: ReplicatorStreamId,
     /// `None` from a node of an earlier version.
     parking: Option<CommittedParkedSet>,
     leading: LeadershipUpdate,
     /// The value of `leading` that execution was last told.
-    passed_on: LeadershipUpdate,
+    forwarded: LeadershipUpdate,
 }
 
 /// The state when the current save began.
 #[derive(Debug)]
-struct Saving {
+struct ParkingSaveState {
     through: OperationIndex,
     /// The set of the epoch and the executed position, until the epoch ends.
     epoch: Option<(Arc<ParkedSet>, OperationPosition)>,
 }
 
-impl Parking {
+impl ParkingCore {
     /// Reads the files of the data directory, whose log has this `state`. Fails if parked operations would be lost with `config`.
     pub fn open(
         config: &ExecutionConfig,
         disk: &mut dyn Disk,
         state: &DurableState,
     ) -> Result<Self, OpenError> {
-        let (store, manifest) = Store::open(config, disk)?;
+        let (store, manifest) = ParkingStore::open(config, disk)?;
         let mut settled = Arc::clone(store.set());
         let on_leader = config.is_on_leader();
         let through = state.mark.unwrap_or(state.executed).index;
@@ -172,12 +175,12 @@ impl Parking {
             is_replicated: on_leader && has_level_3,
             epoch: None,
             node: None,
-            latest_step: Step::Saved,
-            settled_step: Step::Saved,
+            latest_step: ParkingSaveStep::Saved,
+            settled_step: ParkingSaveStep::Saved,
             saving: None,
             is_due: false,
             version: 0,
-            commands: Commands::default(),
+            commands: PendingAdminCommands::default(),
             counts: ParkedCounts::default(),
             revision: 0,
         };
@@ -189,7 +192,7 @@ impl Parking {
     }
 
     /// Asserts, in constant time, that the changes take their steps in the order that is documented at the fields.
-    pub fn assert_invariants(&self, execution: &Execution) {
+    pub fn assert_invariants(&self, execution: &ExecutionCore) {
         let latest = self.latest_step;
         let settled = self.settled_step;
         let undecided = self.epoch.as_ref().map_or(&[][..], |epoch| &epoch.undecided);
@@ -205,16 +208,16 @@ impl Parking {
             "the store works on the save that has begun"
         );
         assert!(
-            self.saving.is_some() || ![latest, settled, first, last].contains(&Step::Saving),
+            self.saving.is_some() || ![latest, settled, first, last].contains(&ParkingSaveStep::Saving),
             "the end of a save takes all its changes to the disk"
         );
-        let passed_on = self.node.as_ref().map(|node| node.passed_on.execute_after);
+        let forwarded = self.node.as_ref().map(|node| node.forwarded.execute_after);
         let saving = self.saving.as_ref().map(|saving| saving.through);
         let cleared = self.cleared;
         let through = self.through;
         assert!(
-            passed_on <= Some(cleared) && cleared <= through && saving <= Some(through),
-            "marks: passed on {passed_on:?} <= cleared {cleared} <= through {through}, and saving {saving:?} <= through"
+            forwarded <= Some(cleared) && cleared <= through && saving <= Some(through),
+            "marks: passed on {forwarded:?} <= cleared {cleared} <= through {through}, and saving {saving:?} <= through"
         );
         assert!(
             execution.held().is_none() || self.epoch.is_some() && !self.is_saved(),
@@ -223,12 +226,12 @@ impl Parking {
     }
 
     fn settled_changed(&mut self) {
-        self.latest_step = Step::Changed;
-        self.settled_step = Step::Changed;
+        self.latest_step = ParkingSaveStep::Changed;
+        self.settled_step = ParkingSaveStep::Changed;
     }
 
     /// Moves all changes on to the next step, because a save has begun or ended.
-    fn reach(&mut self, step: Step) {
+    fn reach(&mut self, step: ParkingSaveStep) {
         self.latest_step.reach(step);
         self.settled_step.reach(step);
         self.commands.reach(step);
@@ -238,12 +241,12 @@ impl Parking {
     }
 
     fn is_settled_saved(&self) -> bool {
-        self.settled_step == Step::Saved
+        self.settled_step == ParkingSaveStep::Saved
     }
 
     /// Whether every change is on disk.
     pub fn is_saved(&self) -> bool {
-        self.latest_step == Step::Saved
+        self.latest_step == ParkingSaveStep::Saved
     }
 
     /// Whether a save waits for free space.
@@ -257,12 +260,12 @@ impl Parking {
         reported.map_or(0, |_| self.version)
     }
 
-    fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut FromNode {
-        self.node.get_or_insert(FromNode {
+    fn of_stream(&mut self, stream: ReplicatorStreamId) -> &mut NodeParkingUpdates {
+        self.node.get_or_insert(NodeParkingUpdates {
             stream,
             parking: None,
             leading: LeadershipUpdate::default(),
-            passed_on: LeadershipUpdate::default(),
+            forwarded: LeadershipUpdate::default(),
         })
     }
 
@@ -309,18 +312,18 @@ impl Parking {
         if self.is_settled_saved() {
             self.cleared = self.through;
         }
-        let may_begin = self.is_settled_saved() && self.obstacle() != Some(Obstacle::FlagMissing);
-        let FromNode {
-            leading, passed_on, ..
+        let may_begin = self.is_settled_saved() && self.obstacle() != Some(ParkingObstacle::FlagMissing);
+        let NodeParkingUpdates {
+            leading, forwarded, ..
         } = self.node.as_mut()?;
         let leading = LeadershipUpdate {
             leads: leading
                 .leads
-                .filter(|_| may_begin || passed_on.leads == leading.leads),
+                .filter(|_| may_begin || forwarded.leads == leading.leads),
             execute_after: leading.execute_after.min(self.cleared),
         };
-        let has_changed = *passed_on != leading;
-        *passed_on = leading;
+        let has_changed = *forwarded != leading;
+        *forwarded = leading;
         has_changed.then_some(leading)
     }
 
@@ -331,20 +334,25 @@ impl Parking {
     }
 
     /// Ends and begins epochs, as execution has stopped or begun.
-    pub fn follow(&mut self, execution: &mut Execution, effects: &mut dyn Effects) {
+    pub fn follow(&mut self, execution: &mut ExecutionCore, effects: &mut dyn ExecutionEffectSink) {
         let term = execution.leader_term();
         if let Some(epoch) = self.epoch.take_if(|epoch| epoch.term != term) {
             self.end_epoch(&epoch, execution, effects);
         }
         if self.epoch.is_none()
             && (term.is_some() || !self.config.is_on_leader())
-            && self.config.executor.can_give_up()
+            && self.config.executor.can_park_or_skip()
         {
             self.begin_epoch(term, execution, effects);
         }
     }
 
-    fn end_epoch(&mut self, epoch: &Epoch, execution: &mut Execution, effects: &mut dyn Effects) {
+    fn end_epoch(
+        &mut self,
+        epoch: &ParkingEpoch,
+        execution: &mut ExecutionCore,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         if self.is_replicated && epoch.set != self.settled {
             // The operations after the mark count as done only together with these changes.
             execution.go_back_to_mark();
@@ -357,12 +365,17 @@ impl Parking {
         self.commands.leadership_lost(effects);
         // The next save lets go of the copies that only this epoch has needed.
         if epoch.set.parked_count() > 0 {
-            self.latest_step = Step::Changed;
+            self.latest_step = ParkingSaveStep::Changed;
         }
         self.count();
     }
 
-    fn begin_epoch(&mut self, term: Option<Term>, execution: &mut Execution, effects: &mut dyn Effects) {
+    fn begin_epoch(
+        &mut self,
+        term: Option<Term>,
+        execution: &mut ExecutionCore,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         let mut set = Arc::clone(&self.settled);
         if let Some(mark) = execution
             .mark()
@@ -392,7 +405,7 @@ impl Parking {
             .iter()
             .filter(|(index, state)| *index > executed && !state.is_parked());
         let parked = set.parked_from(OperationIndex(0));
-        let takeover = Takeover {
+        let takeover = SchedulerTakeover {
             parked: parked
                 .map(|(index, state)| self.listed(index, state).entry)
                 .collect(),
@@ -400,10 +413,10 @@ impl Parking {
             may_park: self.may_park(),
         };
         let node = self.node.as_ref();
-        self.epoch = Some(Epoch {
+        self.epoch = Some(ParkingEpoch {
             term,
             set: Arc::clone(&set),
-            shown: ParkedSet::clone(&set),
+            visible: ParkedSet::clone(&set),
             undecided: Vec::new(),
             reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.epoch))),
             reported: None,
@@ -412,7 +425,7 @@ impl Parking {
         if self.config.parks && term.is_some() {
             execution.retries_parked();
         }
-        effects.order(Order::TakeOver {
+        effects.request(ExecutorRequest::TakeOver {
             takeover,
             leader_term: term,
         });
@@ -425,8 +438,8 @@ impl Parking {
     }
 
     /// Sends the node a set of this epoch whose copies are on disk, unless it has that set.
-    fn report(&mut self, set: Arc<ParkedSet>, effects: &mut dyn Effects) {
-        if let Some(Epoch {
+    fn report(&mut self, set: Arc<ParkedSet>, effects: &mut dyn ExecutionEffectSink) {
+        if let Some(ParkingEpoch {
             reports_to: Some((stream, epoch)),
             reported,
             ..
@@ -445,10 +458,15 @@ impl Parking {
     }
 
     /// Takes a report of the executor, before execution learns of the executed index in it.
-    pub fn take(&mut self, report: Report, execution: &mut Execution, effects: &mut dyn Effects) {
+    pub fn take(
+        &mut self,
+        report: SchedulerReport,
+        execution: &mut ExecutionCore,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         let Some(epoch) = &mut self.epoch else { return };
         let term = epoch.term.unwrap_or_default();
-        let failures = |status: ParkedStatus| Failures {
+        let failures = |status: ParkedStatus| ParkedFailureRecord {
             attempts: status.attempts,
             error: status.error,
             term,
@@ -458,24 +476,25 @@ impl Parking {
         let mut undecided = Vec::new();
         for change in report.changes {
             let (index, state) = match change {
-                Change::Parked { operation, status } => {
+                SchedulerParkingChange::Parked { operation, status } => {
                     let state = view::operation_state(status.state);
-                    self.store
-                        .details
-                        .insert(operation.index, Details::of(&operation, failures(status)));
+                    self.store.details.insert(
+                        operation.index,
+                        ParkedOperationDetails::of(&operation, failures(status)),
+                    );
                     (operation.index, Some(state))
                 }
-                Change::Status { index, .. } if !epoch.set.is_parked(index) => continue,
-                Change::Status { index, status } => {
+                SchedulerParkingChange::Status { index, .. } if !epoch.set.is_parked(index) => continue,
+                SchedulerParkingChange::Status { index, status } => {
                     let state = view::operation_state(status.state);
                     if let Some(details) = self.store.details.get_mut(&index) {
                         has_new_error |= details.failures.update(failures(status));
                     }
                     (index, Some(state))
                 }
-                Change::Executed(index) => (index, None),
-                Change::Dropped(index) => (index, Some(OperationState::Dropped)),
-                Change::Skipped(index) => (index, Some(OperationState::Skipped)),
+                SchedulerParkingChange::Executed(index) => (index, None),
+                SchedulerParkingChange::Dropped(index) => (index, Some(OperationState::Dropped)),
+                SchedulerParkingChange::Skipped(index) => (index, Some(OperationState::Skipped)),
             };
             if epoch.set.state(index) != state {
                 has_changed |= Arc::make_mut(&mut epoch.set).set(index, state);
@@ -484,16 +503,16 @@ impl Parking {
                 Some(state) if !state.is_parked() => undecided.push((index, state)),
                 _ => self
                     .counts
-                    .show(&mut epoch.shown, index, state, self.store.weight(index)),
+                    .apply_change(&mut epoch.visible, index, state, self.store.weight(index)),
             }
         }
         if has_changed || has_new_error {
-            self.latest_step = Step::Changed;
+            self.latest_step = ParkingSaveStep::Changed;
         }
         if let Some(last) = undecided.iter().map(|(index, _)| *index).max() {
             epoch
                 .undecided
-                .push((Wait::new(self.latest_step, last), undecided));
+                .push((DurabilityWait::new(self.latest_step, last), undecided));
         }
         if has_changed {
             self.store.limit_load_to(&epoch.set);
@@ -503,19 +522,26 @@ impl Parking {
                 execution.hold_at(Some(execution.executed()));
             }
         }
-        for (id, result) in report.answers {
+        for (id, result) in report.responses {
             self.commands.applied(id, result, self.latest_step, effects);
         }
     }
 
-    /// Takes the command of an administrator. [`Order::Answer`] follows.
-    pub fn command(&mut self, id: CommandId, command: Command, effects: &mut dyn Effects) {
+    /// Takes the command of an administrator. [`ExecutorRequest::CommandResult`] follows.
+    pub fn command(
+        &mut self,
+        id: ExecutorCommandId,
+        command: ExecutorAdminCommand,
+        effects: &mut dyn ExecutionEffectSink,
+    ) {
         let error = match &self.epoch {
             Some(_) => return self.commands.begin(id, command, effects),
-            None if self.config.executor.can_give_up() => CommandError::Refused(Refused::NotExecuting),
-            None => CommandError::OtherExecutor,
+            None if self.config.executor.can_park_or_skip() => {
+                ExecutorCommandError::Rejected(ExecutorCommandRejection::NotExecuting)
+            }
+            None => ExecutorCommandError::OtherExecutor,
         };
-        effects.order(Order::Answer(id, Err(error)));
+        effects.request(ExecutorRequest::CommandResult(id, Err(error)));
     }
 
     /// The executor needs these parked operations.
@@ -527,12 +553,12 @@ impl Parking {
     }
 
     /// The delay of writes has passed.
-    pub fn woken(&mut self, effects: &mut dyn Effects) {
+    pub fn woken(&mut self, effects: &mut dyn ExecutionEffectSink) {
         self.is_due = !self.is_saved();
         self.store.retry(effects);
     }
 
-    /// Whether [`Parking::woken`] has to be called.
+    /// Whether [`ParkingCore::woken`] has to be called.
     pub fn needs_wake(&self) -> bool {
         self.store.is_full() || !self.is_saved() && !self.is_due && self.saving.is_none()
     }
@@ -553,9 +579,9 @@ impl Parking {
         &mut self,
         is_urgent: bool,
         installs: Option<OperationIndex>,
-        execution: &mut Execution,
+        execution: &mut ExecutionCore,
         log: &mut Reader<'_>,
-        effects: &mut dyn Effects,
+        effects: &mut dyn ExecutionEffectSink,
     ) {
         loop {
             if self.store.advance(log, effects) {
@@ -574,20 +600,20 @@ impl Parking {
             && epoch.may_park != may_park
         {
             epoch.may_park = may_park;
-            effects.order(Order::MayPark(may_park));
+            effects.request(ExecutorRequest::MayPark(may_park));
         }
         let node = self.node.as_ref().and_then(|node| node.parking.as_ref());
         let durable = match (execution.mark(), node) {
-            (None, _) => Durable::Locally,
-            (Some(_), Some(node)) if self.is_replicated => Durable::Version(node.confirmed),
-            (Some(mark), _) => Durable::Mark(mark.index),
+            (None, _) => ParkingDurability::Locally,
+            (Some(_), Some(node)) if self.is_replicated => ParkingDurability::Version(node.confirmed),
+            (Some(mark), _) => ParkingDurability::Mark(mark.index),
         };
         self.decide(durable, effects);
-        self.commands.answer(self.version, durable, effects);
+        self.commands.respond(self.version, durable, effects);
     }
 
-    /// Shows the drops and skips that are durable.
-    fn decide(&mut self, durable: Durable, effects: &mut dyn Effects) {
+    /// Makes the durable drops and skips visible to clients.
+    fn decide(&mut self, durable: ParkingDurability, effects: &mut dyn ExecutionEffectSink) {
         let Some(epoch) = &mut self.epoch else { return };
         for (_, decided) in epoch
             .undecided
@@ -595,15 +621,15 @@ impl Parking {
         {
             for &(index, state) in &decided {
                 self.counts
-                    .show(&mut epoch.shown, index, Some(state), self.store.weight(index));
+                    .apply_change(&mut epoch.visible, index, Some(state), self.store.weight(index));
             }
             let causes = decided.into_iter().map(|(index, state)| (index, state.into()));
-            effects.order(Order::Decided(causes.collect()));
+            effects.request(ExecutorRequest::Decided(causes.collect()));
         }
     }
 
     /// Returns whether a save has begun. Changes of the executor wait for others, so that few saves are needed.
-    fn save_when_due(&mut self, is_urgent: bool, execution: &Execution) -> bool {
+    fn save_when_due(&mut self, is_urgent: bool, execution: &ExecutionCore) -> bool {
         let is_awaited = !self.is_settled_saved() || !self.commands.is_empty() || self.store.load_waits();
         let is_due = !self.is_saved() && (self.is_due || is_urgent || is_awaited);
         if !self.store.is_free() || !is_due && !self.store.is_outdated() {
@@ -615,20 +641,20 @@ impl Parking {
             _ => self.store.begin_save(Arc::clone(&self.settled), own.as_deref()),
         }
         self.is_due = false;
-        self.reach(Step::Saving);
-        self.saving = Some(Saving {
+        self.reach(ParkingSaveStep::Saving);
+        self.saving = Some(ParkingSaveState {
             through: self.through,
             epoch: own.map(|set| (set, execution.executed())),
         });
         true
     }
 
-    fn finish_save(&mut self, execution: &mut Execution, effects: &mut dyn Effects) {
+    fn finish_save(&mut self, execution: &mut ExecutionCore, effects: &mut dyn ExecutionEffectSink) {
         let saving = self
             .saving
             .take()
             .expect("the store completes only a save that has begun");
-        self.reach(Step::Saved);
+        self.reach(ParkingSaveStep::Saved);
         self.cleared = self.cleared.max(saving.through);
         if let Some((set, executed)) = saving.epoch {
             // Changes since the save began may have been the first to hold execution, at a later position.
@@ -638,12 +664,12 @@ impl Parking {
             self.report(set, effects);
         }
         self.store
-            .forget_details(self.epoch.as_ref().map(|epoch| &epoch.shown));
+            .forget_details(self.epoch.as_ref().map(|epoch| &epoch.visible));
         self.count();
     }
 
     /// The state of a snapshot at or below the mark, if it has to contain the set.
-    pub fn snapshot(&self) -> Option<SnapshotState> {
+    pub fn snapshot(&self) -> Option<ExecutorSnapshotState> {
         self.is_replicated
             .then(|| self.store.snapshot(self.config.executor.header()))?
     }

@@ -14,10 +14,10 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 use raftlog_time::UnixMicros;
 
-use super::files::{Files, Frames, STEP_BYTES};
-use super::format::{self, Failures, Manifest};
+use super::files::{ParkedOperationFrames, ParkingFiles, STEP_BYTES};
+use super::format::{self, ParkedFailureRecord, ParkingManifest};
 use crate::config::ExecutionConfig;
-use crate::effect::{Effects, Order, SnapshotState};
+use crate::effect::{ExecutionEffectSink, ExecutorRequest, ExecutorSnapshotState};
 use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
 
 /// One read from the log covers at most this many operations, most of which may not be parked.
@@ -30,15 +30,15 @@ const RETRY_SHRINK_FACTOR: u64 = 2;
 
 /// The facts about a parked operation that stay in memory. Its data are only on disk.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Details {
+pub(super) struct ParkedOperationDetails {
     pub(super) subject: String,
     pub(super) weight: usize,
     pub(super) time: UnixMicros,
-    pub(super) failures: Failures,
+    pub(super) failures: ParkedFailureRecord,
 }
 
-impl Details {
-    pub(super) fn of(operation: &LogOperation, failures: Failures) -> Self {
+impl ParkedOperationDetails {
+    pub(super) fn of(operation: &LogOperation, failures: ParkedFailureRecord) -> Self {
         Self {
             subject: operation.subject().to_owned(),
             weight: operation.weight(),
@@ -53,7 +53,7 @@ impl Details {
 }
 
 #[derive(Debug)]
-enum Job {
+enum ParkingStoreJob {
     /// Copies the `missing` operations from the log, and then writes the errors and the manifest.
     Save {
         set: Arc<ParkedSet>,
@@ -72,28 +72,28 @@ enum Job {
 
 /// The state of a snapshot, as far as it has arrived.
 #[derive(Debug)]
-struct Incoming {
+struct IncomingParkingSnapshot {
     position: OperationIndex,
     has_header: bool,
     set: Option<ParkedSet>,
     /// The beginning of the next frame.
     rest: Bytes,
-    unwritten: Frames,
-    details: BTreeMap<OperationIndex, Details>,
+    unwritten: ParkedOperationFrames,
+    details: BTreeMap<OperationIndex, ParkedOperationDetails>,
 }
 
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct ParkingStore {
     config: ExecutionConfig,
-    files: Files,
+    files: ParkingFiles,
     /// The set of the last save, or of a snapshot. The current file has the copies for it.
     set: Arc<ParkedSet>,
     /// The details of every operation that has a copy or is about to get one.
-    pub(super) details: BTreeMap<OperationIndex, Details>,
-    job: Option<Job>,
+    pub(super) details: BTreeMap<OperationIndex, ParkedOperationDetails>,
+    job: Option<ParkingStoreJob>,
     /// The frames that the job appends next.
-    unwritten: Frames,
-    incoming: Option<Incoming>,
+    unwritten: ParkedOperationFrames,
+    incoming: Option<IncomingParkingSnapshot>,
     /// The operations that the executor waits for: those that are still to be read, and the others.
     load: Option<(VecDeque<OperationIndex>, Vec<LogOperation>)>,
     /// The pending read is for `load`.
@@ -106,14 +106,14 @@ pub(super) struct Store {
     is_outdated: bool,
 }
 
-impl Store {
+impl ParkingStore {
     pub(super) fn open(
         config: &ExecutionConfig,
         disk: &mut dyn Disk,
-    ) -> Result<(Self, Option<Manifest>), OpenError> {
+    ) -> Result<(Self, Option<ParkingManifest>), OpenError> {
         let mut details = BTreeMap::new();
-        let (mut files, found) = Files::open(disk, |operation, failures| {
-            details.insert(operation.index, Details::of(operation, failures));
+        let (mut files, found) = ParkingFiles::open(disk, |operation, failures| {
+            details.insert(operation.index, ParkedOperationDetails::of(operation, failures));
         })?;
         if config.executor == ExecutorKind::None {
             // No erasure would reach them.
@@ -166,7 +166,7 @@ impl Store {
     }
 
     pub(super) fn is_saving(&self) -> bool {
-        matches!(self.job, Some(Job::Save { .. }))
+        matches!(self.job, Some(ParkingStoreJob::Save { .. }))
     }
 
     /// Whether a save may begin.
@@ -199,7 +199,7 @@ impl Store {
             .filter_map(|index| Some((*index, &self.details.get(index)?.failures)));
         let errors = Some(format::encode_errors(failures));
         self.is_outdated = false;
-        self.job = Some(Job::Save {
+        self.job = Some(ParkingStoreJob::Save {
             set,
             needed,
             missing,
@@ -221,11 +221,11 @@ impl Store {
     }
 
     /// Takes the next steps. Returns whether a save is complete.
-    pub(super) fn advance(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) -> bool {
+    pub(super) fn advance(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) -> bool {
         if let Some((_, operations)) = self.load.take_if(|(unread, _)| unread.is_empty()) {
-            effects.order(Order::Loaded(operations));
+            effects.request(ExecutorRequest::Loaded(operations));
         }
-        if !self.files.is_idle() || self.files.tidy(effects) {
+        if !self.files.is_idle() || self.files.remove_obsolete(effects) {
             return false;
         }
         if let Some((unread, _)) = self.load.as_ref().filter(|_| !self.load_waits()) {
@@ -235,11 +235,13 @@ impl Store {
         }
         if self.job.is_none() && self.incoming.is_some() && self.files.can_begin_spare() {
             self.files.begin_spare();
-            self.job = Some(Job::Receive);
+            self.job = Some(ParkingStoreJob::Receive);
         }
         match (&self.job, &mut self.incoming) {
-            (Some(Job::Save { .. }), _) => self.copy_from_log(log),
-            (Some(Job::Receive), Some(incoming)) => self.unwritten = std::mem::take(&mut incoming.unwritten),
+            (Some(ParkingStoreJob::Save { .. }), _) => self.copy_from_log(log),
+            (Some(ParkingStoreJob::Receive), Some(incoming)) => {
+                self.unwritten = std::mem::take(&mut incoming.unwritten)
+            }
             _ => {}
         }
         if !self.unwritten.is_empty() {
@@ -247,9 +249,9 @@ impl Store {
             return false;
         }
         match &self.job {
-            Some(Job::Save { reads_log: false, .. }) => return self.finish_save(effects),
-            Some(Job::Rewrite(unread)) if unread.is_empty() => self.take_spare(),
-            Some(Job::Rewrite(unread)) => self.files.read(unread.iter().copied(), effects),
+            Some(ParkingStoreJob::Save { reads_log: false, .. }) => return self.finish_save(effects),
+            Some(ParkingStoreJob::Rewrite(unread)) if unread.is_empty() => self.take_spare(),
+            Some(ParkingStoreJob::Rewrite(unread)) => self.files.read(unread.iter().copied(), effects),
             _ => {}
         }
         false
@@ -258,7 +260,7 @@ impl Store {
     /// Collects the next missing copies. An operation that the log no longer has was released later, or executed here.
     fn copy_from_log(&mut self, log: &mut Reader<'_>) {
         let mut bytes = 0;
-        while let Some(Job::Save {
+        while let Some(ParkingStoreJob::Save {
             missing,
             reads_log: reads_log @ false,
             ..
@@ -286,7 +288,7 @@ impl Store {
 
     /// Takes operations of the log, from the first missing operation on. Returns the size of the new copies.
     pub(super) fn read_back(&mut self, operations: Vec<LogOperation>) -> usize {
-        let Some(Job::Save {
+        let Some(ParkingStoreJob::Save {
             missing, reads_log, ..
         }) = &mut self.job
         else {
@@ -300,7 +302,9 @@ impl Store {
         for operation in operations {
             if let Some(index) = missing.pop_front_if(|index| *index == operation.index) {
                 let details = self.details.entry(index);
-                let details = details.or_insert_with(|| Details::of(&operation, Failures::default()));
+                let details = details.or_insert_with(|| {
+                    ParkedOperationDetails::of(&operation, ParkedFailureRecord::default())
+                });
                 let frame = format::encode_copy(operation, &details.failures);
                 bytes += frame.len();
                 self.unwritten.push((index, frame));
@@ -309,9 +313,9 @@ impl Store {
         bytes
     }
 
-    fn finish_save(&mut self, effects: &mut dyn Effects) -> bool {
+    fn finish_save(&mut self, effects: &mut dyn ExecutionEffectSink) -> bool {
         let on_leader = self.config.is_on_leader();
-        let Some(Job::Save {
+        let Some(ParkingStoreJob::Save {
             set, needed, errors, ..
         }) = &mut self.job
         else {
@@ -352,7 +356,7 @@ impl Store {
             // A rewrite that succeeds lifts this limit again.
             self.rewrite_below = needed_bytes / RETRY_SHRINK_FACTOR + 1;
             self.files.begin_spare();
-            self.job = Some(Job::Rewrite(needed.into_iter().collect()));
+            self.job = Some(ParkingStoreJob::Rewrite(needed.into_iter().collect()));
         }
         is_due
     }
@@ -371,7 +375,7 @@ impl Store {
             .retain(|&index, _| files.has(index) || uncommitted.is_some_and(|set| set.is_parked(index)));
     }
 
-    pub(super) fn retry(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn retry(&mut self, effects: &mut dyn ExecutionEffectSink) {
         self.files.retry(effects);
     }
 
@@ -389,7 +393,7 @@ impl Store {
                     operations.push(operation);
                 }
             }
-        } else if let Some(Job::Rewrite(unread)) = &mut self.job {
+        } else if let Some(ParkingStoreJob::Rewrite(unread)) = &mut self.job {
             unread.drain(..frames.len());
             self.unwritten = frames;
             if self.files.is_full() {
@@ -401,7 +405,7 @@ impl Store {
     }
 
     /// The state of a snapshot, if the set is not empty.
-    pub(super) fn snapshot(&self, [_, kind]: [u8; STATE_HEADER_BYTES]) -> Option<SnapshotState> {
+    pub(super) fn snapshot(&self, [_, kind]: [u8; STATE_HEADER_BYTES]) -> Option<ExecutorSnapshotState> {
         if self.set.is_empty() {
             return None;
         }
@@ -411,9 +415,9 @@ impl Store {
         let (file, bytes) = self.files.current();
         plant!(self.config.planted, ParkedNotInSnapshot, let bytes = 0);
         Some(if bytes == 0 {
-            SnapshotState::Whole(head)
+            ExecutorSnapshotState::Whole(head)
         } else {
-            SnapshotState::Parked { head, file, bytes }
+            ExecutorSnapshotState::Parked { head, file, bytes }
         })
     }
 
@@ -434,7 +438,7 @@ impl Store {
         if offset == 0 {
             self.abandon_snapshot();
         }
-        let incoming = self.incoming.get_or_insert_with(|| Incoming {
+        let incoming = self.incoming.get_or_insert_with(|| IncomingParkingSnapshot {
             position,
             has_header: false,
             set: None,
@@ -461,7 +465,7 @@ impl Store {
             };
             let (operation, failures) = format::decode_copy(&frame)?;
             let index = operation.index;
-            let details = Details::of(&operation, failures);
+            let details = ParkedOperationDetails::of(&operation, failures);
             if set.is_parked(index) && incoming.details.insert(index, details).is_none() {
                 incoming.unwritten.push((index, frame));
             }
@@ -472,7 +476,7 @@ impl Store {
 
     /// Checks that the chunks have ended with a frame. The error is a phrase.
     pub(super) fn check_snapshot_end(&self) -> anyhow::Result<()> {
-        let is_cut = |incoming: &Incoming| incoming.set.is_none() || !incoming.rest.is_empty();
+        let is_cut = |incoming: &IncomingParkingSnapshot| incoming.set.is_none() || !incoming.rest.is_empty();
         match &self.incoming {
             Some(incoming) if is_cut(incoming) => Err(anyhow!("its parked operations are cut short")),
             _ => Ok(()),
@@ -485,7 +489,11 @@ impl Store {
 
     pub(super) fn abandon_snapshot(&mut self) {
         self.incoming = None;
-        if self.job.take_if(|job| matches!(job, Job::Receive)).is_some() {
+        if self
+            .job
+            .take_if(|job| matches!(job, ParkingStoreJob::Receive))
+            .is_some()
+        {
             self.files.abandon_spare();
         }
     }
@@ -493,7 +501,8 @@ impl Store {
     /// Replaces set and copies by those of the complete snapshot, once they are written. Returns its position. The next save makes that
     /// durable.
     pub(super) fn take_snapshot(&mut self) -> Option<OperationIndex> {
-        let is_written = matches!(self.job, Some(Job::Receive)) && self.files.is_idle() && self.takes_chunk();
+        let is_written =
+            matches!(self.job, Some(ParkingStoreJob::Receive)) && self.files.is_idle() && self.takes_chunk();
         let mut incoming = self.incoming.take_if(|_| is_written)?;
         for (index, details) in &mut incoming.details {
             // No other member knows the failures of this replicator's own attempts.

@@ -6,12 +6,12 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::NotExecutedReason;
 use raftlog_time::UnixMicros;
 
-use super::Parking;
-use crate::scheduler::{ParkedEntry, ParkedState, ParkedStatus, Selection};
+use super::ParkingCore;
+use crate::scheduler::{ParkedEntry, ParkedOperationSelection, ParkedState, ParkedStatus};
 
 /// A parked operation in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedParkedOperation {
     /// The operation and its status.
     pub entry: ParkedEntry,
     /// Its time; 0 if it has none.
@@ -24,10 +24,10 @@ pub struct Listed {
 #[derive(Debug)]
 pub struct ParkedPage {
     /// In ascending order.
-    pub parked: Vec<Listed>,
+    pub parked: Vec<ListedParkedOperation>,
     /// The known outcomes of the operations that were selected by index.
     pub outcomes: Vec<(OperationIndex, ExecutionOutcome)>,
-    /// See [`Parking::is_current`].
+    /// See [`ParkingCore::is_current`].
     pub is_current: bool,
 }
 
@@ -37,20 +37,20 @@ pub struct ParkedPage {
 pub struct ParkedCounts {
     /// All parked operations.
     pub operations: u64,
-    /// Those that wait for an administrator.
+    /// Parked operations that have failed permanently, and wait for an administrator.
     pub given_up: u64,
     /// The sum of their weights.
     pub bytes: u64,
     /// The lowest index; 0 if there is none.
     pub first: OperationIndex,
     /// Some operation is known to be parked, dropped or skipped.
-    pub has_fates: bool,
+    pub has_unexecuted: bool,
 }
 
 impl ParkedCounts {
-    /// Changes an operation of this weight in the set that these numbers are of. The cost does not grow with the set, unlike that of a
-    /// new count.
-    pub(super) fn show(
+    /// Updates the set and these counts for a change of one operation of this weight. Unlike a recount, its cost does not grow with the
+    /// set.
+    pub(super) fn apply_change(
         &mut self,
         set: &mut ParkedSet,
         index: OperationIndex,
@@ -76,14 +76,14 @@ impl ParkedCounts {
             given_up: 0,
             bytes: 0,
             first: first.map_or(OperationIndex(0), |(index, _)| index),
-            has_fates: !set.is_empty(),
+            has_unexecuted: !set.is_empty(),
         }
     }
 }
 
 /// Why a replicator does not park, or does not execute at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum ParkingObstacle {
     /// The set cannot be replicated.
     #[error(
         "with --execute-on leader, operations are parked only from feature level 3 on: see 'raftctl feature-level'"
@@ -92,7 +92,7 @@ pub enum Obstacle {
     /// The copies cannot be written.
     #[error("the replicator's disk is full: make room")]
     DiskFull,
-    /// Its executor would let later operations overtake the parked operations. So it does not execute for all.
+    /// Its executor would let later operations overtake the parked operations. So it does not execute on behalf of the cluster.
     #[error(
         "the cluster has parked operations, so this replicator executes nothing without --on-failure park: add the flag, with --executor http or exec"
     )]
@@ -107,10 +107,10 @@ pub(super) fn operation_state(state: ParkedState) -> OperationState {
     }
 }
 
-impl Parking {
+impl ParkingCore {
     /// The most recent set that this replicator knows, without drops and skips that are not durable.
     fn latest(&self) -> &ParkedSet {
-        self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.shown)
+        self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.visible)
     }
 
     /// Whether the executor has skipped the operation, and that is not durable yet.
@@ -118,7 +118,7 @@ impl Parking {
         self.epoch.as_ref().is_some_and(|epoch| {
             !epoch.undecided.is_empty()
                 && epoch.set.state(index).is_some()
-                && epoch.shown.state(index).is_none()
+                && epoch.visible.state(index).is_none()
         })
     }
 
@@ -160,26 +160,33 @@ impl Parking {
         };
         match self.latest().state(index) {
             Some(state) => Some(state.into()),
-            None if !self.config.executor.can_give_up() => None,
+            None if !self.config.executor.can_park_or_skip() => None,
             None => (!is_known).then_some(NotExecutedReason::Unknown),
         }
     }
 
     /// Up to `limit` of the selected parked operations after an index, in ascending order.
-    pub fn parked(&self, selection: &Selection, after: OperationIndex, limit: usize) -> Vec<Listed> {
+    pub fn parked(
+        &self,
+        selection: &ParkedOperationSelection,
+        after: OperationIndex,
+        limit: usize,
+    ) -> Vec<ListedParkedOperation> {
         self.list(selection, after).take(limit).collect()
     }
 
-    /// Like [`Parking::parked`], with what has become of the operations that are selected by index.
+    /// Like [`ParkingCore::parked`], with what has become of the operations that are selected by index.
     pub fn page(
         &self,
-        selection: &Selection,
+        selection: &ParkedOperationSelection,
         after: OperationIndex,
         limit: usize,
         executed: OperationIndex,
     ) -> ParkedPage {
         let indexes = match selection {
-            Selection::Indexes(indexes) if self.config.executor.can_give_up() => &indexes[..],
+            ParkedOperationSelection::Indexes(indexes) if self.config.executor.can_park_or_skip() => {
+                &indexes[..]
+            }
             _ => &[],
         };
         let outcome = |&index: &OperationIndex| match self.cause(index) {
@@ -195,28 +202,28 @@ impl Parking {
     }
 
     /// The parked operations in numbers, and why no more can be parked.
-    pub fn status(&self) -> (ParkedCounts, Option<Obstacle>) {
+    pub fn status(&self) -> (ParkedCounts, Option<ParkingObstacle>) {
         (self.counts(), self.obstacle())
     }
 
     fn list<'a>(
         &'a self,
-        selection: &'a Selection,
+        selection: &'a ParkedOperationSelection,
         after: OperationIndex,
-    ) -> impl Iterator<Item = Listed> + 'a {
+    ) -> impl Iterator<Item = ListedParkedOperation> + 'a {
         let mut indexes = match selection {
-            Selection::Indexes(indexes) => indexes.clone(),
+            ParkedOperationSelection::Indexes(indexes) => indexes.clone(),
             _ => Vec::new(),
         };
         indexes.sort_unstable();
         let is_selected = move |(index, _): &(OperationIndex, OperationState)| match selection {
-            Selection::Indexes(_) => indexes.binary_search(index).is_ok(),
-            Selection::Subject(subject) => self
+            ParkedOperationSelection::Indexes(_) => indexes.binary_search(index).is_ok(),
+            ParkedOperationSelection::Subject(subject) => self
                 .store
                 .details
                 .get(index)
                 .is_some_and(|it| it.subject == *subject),
-            Selection::All => true,
+            ParkedOperationSelection::All => true,
         };
         let parked = self.latest().parked_from(after.saturating_add(1));
         parked
@@ -225,7 +232,7 @@ impl Parking {
     }
 
     /// An operation without a copy has only its index and state.
-    pub(super) fn listed(&self, index: OperationIndex, state: OperationState) -> Listed {
+    pub(super) fn listed(&self, index: OperationIndex, state: OperationState) -> ListedParkedOperation {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
         let status = ParkedStatus {
             state: match state {
@@ -244,7 +251,7 @@ impl Parking {
             weight: details.weight,
             status,
         };
-        Listed {
+        ListedParkedOperation {
             entry,
             time: details.time,
             error_term: details.failures.term,
@@ -256,7 +263,7 @@ impl Parking {
         // The executed index may pass a skip before that is durable.
         let has_own = self.epoch.as_ref().is_some_and(|epoch| !epoch.set.is_empty());
         ParkedCounts {
-            has_fates: self.counts.has_fates || has_own,
+            has_unexecuted: self.counts.has_unexecuted || has_own,
             ..self.counts
         }
     }
@@ -276,13 +283,13 @@ impl Parking {
         self.revision += 1;
     }
 
-    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self) -> Option<ParkingObstacle> {
         if !self.config.parks {
-            (self.latest().parked_count() > 0).then_some(Obstacle::FlagMissing)
+            (self.latest().parked_count() > 0).then_some(ParkingObstacle::FlagMissing)
         } else if self.config.is_on_leader() && !self.is_replicated && self.epoch.is_some() {
-            Some(Obstacle::FeatureLevel)
+            Some(ParkingObstacle::FeatureLevel)
         } else {
-            self.store.is_full().then_some(Obstacle::DiskFull)
+            self.store.is_full().then_some(ParkingObstacle::DiskFull)
         }
     }
 }

@@ -10,7 +10,7 @@ use raftlog_raft::ids::NodeNumber;
 
 use crate::config::{ExecuteOn, ExecutionConfig};
 use crate::runtime::flags::{ExecMode, ExecutorFlags};
-use crate::scheduler::{self, OnFailure, Policy};
+use crate::scheduler::{self, ExecutorRetryPolicy, OnFailure};
 use crate::snapshot_header::ExecutorKind;
 
 /// Port of the state machine on this host, unless an address is given.
@@ -33,7 +33,7 @@ pub enum ExecutorConfig {
         /// The other flags for requests.
         http: Box<HttpDeliveryFlags>,
         /// Attempts and retries.
-        calling: CallingConfig,
+        delivery: DeliveryExecutorConfig,
     },
     /// Runs a command.
     Exec {
@@ -42,7 +42,7 @@ pub enum ExecutorConfig {
         /// The command.
         command: CommandLine,
         /// Attempts and retries.
-        calling: CallingConfig,
+        delivery: DeliveryExecutorConfig,
     },
     /// Applies operations to a user's application.
     StateMachine {
@@ -53,9 +53,9 @@ pub enum ExecutorConfig {
 
 /// How an endpoint or command is called for each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CallingConfig {
+pub struct DeliveryExecutorConfig {
     pub(super) attempt_timeout: Duration,
-    pub(super) schedule: scheduler::Config,
+    pub(super) schedule: scheduler::SchedulerConfig,
     pub(super) dead_letters_bytes_max: u64,
 }
 
@@ -72,10 +72,10 @@ impl ExecutorConfig {
     }
 
     /// The settings of the scheduler, for the executors that have one.
-    pub(super) fn schedule(&self) -> Option<&scheduler::Config> {
+    pub(super) fn schedule(&self) -> Option<&scheduler::SchedulerConfig> {
         match self {
             Self::Log | Self::None | Self::StateMachine { .. } => None,
-            Self::Http { calling, .. } | Self::Exec { calling, .. } => Some(&calling.schedule),
+            Self::Http { delivery, .. } | Self::Exec { delivery, .. } => Some(&delivery.schedule),
         }
     }
 
@@ -84,7 +84,7 @@ impl ExecutorConfig {
         let mut config = ExecutionConfig {
             executor: self.kind(),
             execute_on,
-            parks: self.schedule().is_some_and(scheduler::Config::parks),
+            parks: self.schedule().is_some_and(scheduler::SchedulerConfig::parks),
             ..ExecutionConfig::new(node)
         };
         if let Some(schedule) = self.schedule().filter(|schedule| !schedule.is_serial()) {
@@ -93,7 +93,7 @@ impl ExecutorConfig {
         config
     }
 
-    /// Whether operations that are given up are skipped.
+    /// Whether operations that fail permanently are skipped.
     pub(super) fn skips(&self) -> bool {
         self.schedule()
             .is_some_and(|schedule| schedule.policy.on_failure == OnFailure::Skip)
@@ -101,7 +101,7 @@ impl ExecutorConfig {
 
     /// The error is one line with the flag and a valid value.
     pub fn from_flags(mut flags: ExecutorFlags) -> anyhow::Result<Self> {
-        refuse_flags_without_effect(&flags)?;
+        reject_flags_without_effect(&flags)?;
         Ok(match flags.executor {
             ExecutorKind::Log => Self::Log,
             ExecutorKind::None => Self::None,
@@ -109,7 +109,7 @@ impl ExecutorConfig {
                 url: flags.state_machine.map_or_else(local_state_machine, |url| url.0),
             },
             ExecutorKind::Http => Self::Http {
-                calling: calling(&flags)?,
+                delivery: delivery_config(&flags)?,
                 url: flags
                     .http
                     .http_url
@@ -119,7 +119,7 @@ impl ExecutorConfig {
                 http: Box::new(flags.http),
             },
             ExecutorKind::Exec => Self::Exec {
-                calling: calling(&flags)?,
+                delivery: delivery_config(&flags)?,
                 mode: flags.exec_mode.unwrap_or_default(),
                 // The command line has precedence over the environment.
                 command: CommandLine::new(flags.command).or(flags.exec_command).context(
@@ -130,7 +130,7 @@ impl ExecutorConfig {
     }
 }
 
-fn calling(flags: &ExecutorFlags) -> anyhow::Result<CallingConfig> {
+fn delivery_config(flags: &ExecutorFlags) -> anyhow::Result<DeliveryExecutorConfig> {
     let on_failure = flags.on_failure.unwrap_or_default();
     if flags.dead_letters_max.is_some() && on_failure != OnFailure::Skip {
         bail!("--dead-letters-max has no effect without --on-failure skip: give both or neither");
@@ -152,15 +152,15 @@ fn calling(flags: &ExecutorFlags) -> anyhow::Result<CallingConfig> {
     let (wait_first, wait_longest) = flags.retry_backoff.map_or((WAIT_FIRST, WAIT_LONGEST), |backoff| {
         (backoff.first, backoff.longest)
     });
-    let defaults = scheduler::Config::new(Policy {
+    let defaults = scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
         wait_first,
         wait_longest,
         attempts_max: flags.attempts_max,
         on_failure,
     });
-    Ok(CallingConfig {
+    Ok(DeliveryExecutorConfig {
         attempt_timeout: flags.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
-        schedule: scheduler::Config {
+        schedule: scheduler::SchedulerConfig {
             parallel: flags.parallel.map_or(defaults.parallel, usize::from),
             batch: flags.batch.map(usize::from),
             park_after: flags.park_after.unwrap_or(defaults.park_after),
@@ -171,9 +171,9 @@ fn calling(flags: &ExecutorFlags) -> anyhow::Result<CallingConfig> {
     })
 }
 
-/// Refuses flags that have no effect with the chosen executor, as they are mistakes.
-fn refuse_flags_without_effect(flags: &ExecutorFlags) -> anyhow::Result<()> {
-    const CALLING: &[ExecutorKind] = &[ExecutorKind::Http, ExecutorKind::Exec];
+/// Rejects flags that have no effect with the chosen executor, as they are mistakes.
+fn reject_flags_without_effect(flags: &ExecutorFlags) -> anyhow::Result<()> {
+    const DELIVERY_EXECUTORS: &[ExecutorKind] = &[ExecutorKind::Http, ExecutorKind::Exec];
     let http = flags.http.first_given();
     for (given, flag, executors) in [
         (
@@ -193,15 +193,27 @@ fn refuse_flags_without_effect(flags: &ExecutorFlags) -> anyhow::Result<()> {
             "a command after --",
             &[ExecutorKind::Exec],
         ),
-        (flags.attempt_timeout.is_some(), "--attempt-timeout", CALLING),
-        (flags.retry_backoff.is_some(), "--retry-backoff", CALLING),
-        (flags.attempts_max.is_some(), "--attempts-max", CALLING),
-        (flags.on_failure.is_some(), "--on-failure", CALLING),
-        (flags.dead_letters_max.is_some(), "--dead-letters-max", CALLING),
-        (flags.parallel.is_some(), "--parallel", CALLING),
-        (flags.batch.is_some(), "--batch", CALLING),
-        (flags.park_after.is_some(), "--park-after", CALLING),
-        (flags.parked_max.is_some(), "--parked-max", CALLING),
+        (
+            flags.attempt_timeout.is_some(),
+            "--attempt-timeout",
+            DELIVERY_EXECUTORS,
+        ),
+        (
+            flags.retry_backoff.is_some(),
+            "--retry-backoff",
+            DELIVERY_EXECUTORS,
+        ),
+        (flags.attempts_max.is_some(), "--attempts-max", DELIVERY_EXECUTORS),
+        (flags.on_failure.is_some(), "--on-failure", DELIVERY_EXECUTORS),
+        (
+            flags.dead_letters_max.is_some(),
+            "--dead-letters-max",
+            DELIVERY_EXECUTORS,
+        ),
+        (flags.parallel.is_some(), "--parallel", DELIVERY_EXECUTORS),
+        (flags.batch.is_some(), "--batch", DELIVERY_EXECUTORS),
+        (flags.park_after.is_some(), "--park-after", DELIVERY_EXECUTORS),
+        (flags.parked_max.is_some(), "--parked-max", DELIVERY_EXECUTORS),
     ] {
         if given && !executors.contains(&flags.executor) {
             let names: Vec<_> = executors.iter().map(ExecutorKind::to_string).collect();
@@ -229,7 +241,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestExecutorArgs {
         #[command(flatten)]
         flags: ExecutorFlags,
     }
@@ -239,7 +251,7 @@ mod tests {
             .into_iter()
             .chain(line.split(' '))
             .filter(|word| !word.is_empty());
-        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
+        let line = TestExecutorArgs::try_parse_from(words).map_err(|error| error.to_string())?;
         ExecutorConfig::from_flags(line.flags).map_err(|error| error.to_string())
     }
 
@@ -253,9 +265,9 @@ mod tests {
                 url: "http://127.0.0.1:7001".to_owned()
             })
         );
-        let calling = CallingConfig {
+        let delivery = DeliveryExecutorConfig {
             attempt_timeout: Duration::from_secs(30),
-            schedule: scheduler::Config::new(Policy {
+            schedule: scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
                 wait_first: Duration::from_millis(100),
                 wait_longest: Duration::from_secs(30),
                 attempts_max: None,
@@ -263,13 +275,13 @@ mod tests {
             }),
             dead_letters_bytes_max: 16 << 20,
         };
-        assert!(calling.schedule.is_serial());
+        assert!(delivery.schedule.is_serial());
         assert_eq!(
             config("--executor http --http-url https://h/p"),
             Ok(ExecutorConfig::Http {
                 url: Box::new("https://h/p".parse().unwrap()),
                 http: Box::default(),
-                calling
+                delivery
             })
         );
         let command = CommandLine::new(["do".into(), "--it".into()]).unwrap();
@@ -277,7 +289,7 @@ mod tests {
         let expected = ExecutorConfig::Exec {
             mode,
             command,
-            calling,
+            delivery,
         };
         assert_eq!(config("--executor exec -- do --it").as_ref(), Ok(&expected));
         assert_eq!(
@@ -295,21 +307,21 @@ mod tests {
     fn flags_replace_the_defaults() {
         let line = "--executor exec --exec-mode lines --attempt-timeout 2s --retry-backoff 1s..1m --attempts-max 4 --on-failure skip \
                     --dead-letters-max 4MiB -- do";
-        let Ok(ExecutorConfig::Exec { mode, calling, .. }) = config(line) else {
+        let Ok(ExecutorConfig::Exec { mode, delivery, .. }) = config(line) else {
             panic!("{line}")
         };
         assert_eq!(mode, ExecMode::Lines);
-        let policy = Policy {
+        let policy = ExecutorRetryPolicy {
             wait_first: Duration::from_secs(1),
             wait_longest: Duration::from_mins(1),
             attempts_max: Some(4),
             on_failure: OnFailure::Skip,
         };
         assert_eq!(
-            (calling.attempt_timeout, calling.schedule.policy),
+            (delivery.attempt_timeout, delivery.schedule.policy),
             (Duration::from_secs(2), policy)
         );
-        assert_eq!(calling.dead_letters_bytes_max, 4 << 20);
+        assert_eq!(delivery.dead_letters_bytes_max, 4 << 20);
         // Without a limit of attempts, only permanent failures are skipped.
         assert!(config("--executor http --http-url http://h --on-failure skip").is_ok());
         let line = "--executor http --http-url http://h --parallel 64 --batch 100 --on-failure park --park-after 2 --parked-max 1MiB";

@@ -34,9 +34,9 @@ fn is_special(byte: u8) -> bool {
     !(b' '..=b'~').contains(&byte) || byte == b'\\'
 }
 
-/// Valid UTF-8 is printed as it is; [instructions](raftlog_text::is_instruction), backslashes and invalid bytes as `\xNN`. After 256
-/// bytes of the operation, the number of remaining bytes follows: `…(+N bytes)`. A character that does not
-/// fit into the 256 bytes counts as remaining.
+/// Valid UTF-8 is printed as it is; [control characters](raftlog_text::is_display_control), backslashes and invalid bytes as `\xNN`. After
+/// 256 bytes of the operation, the number of remaining bytes follows: `…(+N bytes)`. A character that does not fit into the 256 bytes
+/// counts as remaining.
 pub(crate) fn shown(data: &[u8]) -> Cow<'_, str> {
     let cut = cut(data);
     let (kept, rest) = data.split_at_checked(cut).unwrap_or((data, &[]));
@@ -81,7 +81,7 @@ fn with_escapes(kept: &[u8]) -> String {
     String::from_utf8(text).expect("only whole characters are kept")
 }
 
-/// The character of several bytes that `data` begins with, padded, and its length. `None` for an instruction and for invalid UTF-8:
+/// The character of several bytes that `data` begins with, padded, and its length. `None` for a control character and for invalid UTF-8:
 /// see table 3-7 of the Unicode standard.
 fn printable_character(data: &[u8]) -> Option<([u8; ESCAPE_BYTES], usize)> {
     match *data {

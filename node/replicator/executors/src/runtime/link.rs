@@ -9,11 +9,11 @@ use raftlog_replicate_log::LogOperation;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::query::Query;
+use super::query::PendingExecutorQuery;
 
 /// Reads the replicator's log, apart from the operations that the core hands out.
 #[tonic::async_trait]
-pub trait Source: Send + Sync {
+pub trait ExecutorLogSource: Send + Sync {
     /// Committed operations from `from` on: as many as fit into `bytes_max`, and at least one if `from` is committed. `None` if the
     /// process is stopping.
     async fn read(
@@ -25,19 +25,19 @@ pub trait Source: Send + Sync {
 }
 
 /// The parts of the process that an executor needs.
-pub struct Host {
+pub struct ExecutorHost {
     /// The log.
-    pub source: Arc<dyn Source>,
+    pub source: Arc<dyn ExecutorLogSource>,
     /// Set before the first operation arrives.
     pub cluster: watch::Receiver<Option<ClusterId>>,
     /// Cancelled when the process shuts down.
     pub stopping: CancellationToken,
 }
 
-/// The task's side of an [`Executor`](super::Executor).
-pub(super) struct Link {
+/// The task's side of an [`ExecutorRuntime`](super::ExecutorRuntime).
+pub(super) struct ExecutorTaskLink {
     pub(super) node: NodeNumber,
-    pub(super) host: Host,
-    pub(super) queries: mpsc::Receiver<Query>,
+    pub(super) host: ExecutorHost,
+    pub(super) queries: mpsc::Receiver<PendingExecutorQuery>,
     pub(super) status: watch::Sender<ExecutorStatus>,
 }

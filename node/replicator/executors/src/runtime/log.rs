@@ -1,4 +1,4 @@
-//! The `log` executor: a line on stdout for each operation but a stub, never dropped.
+//! The `log` executor: a line on stdout for each operation except tombstones. No line is ever dropped.
 
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::Level;
 
 use super::escape::shown;
-use crate::runtime::held_runs::Run;
+use crate::runtime::run_tracker::RevocableOperationRun;
 
 /// Bytes of lines that are written together; a longer line is written alone.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -38,7 +38,11 @@ impl LogExecutor {
     /// Runs until `runs` ends. `executed` advances once the lines have left the process, so that executed
     /// operations outlive a kill. A slow reader of stdout delays only this executor, as the core bounds how
     /// much it hands out.
-    pub(super) async fn run(self, mut runs: mpsc::Receiver<Run>, executed: watch::Sender<OperationIndex>) {
+    pub(super) async fn run(
+        self,
+        mut runs: mpsc::Receiver<RevocableOperationRun>,
+        executed: watch::Sender<OperationIndex>,
+    ) {
         let mut chunk_bytes = CHUNK_BYTES;
         while let Some(run) = runs.recv().await {
             // Small runs that queued up meanwhile are printed together.
@@ -53,7 +57,7 @@ impl LogExecutor {
     /// Stops at the first run that is revoked.
     async fn print_all(
         &self,
-        runs: &[Run],
+        runs: &[RevocableOperationRun],
         chunk_bytes: &mut usize,
         executed: &watch::Sender<OperationIndex>,
     ) {
@@ -95,7 +99,7 @@ impl LogExecutor {
         if operation.is_erased {
             return;
         }
-        let line = ExecutesLine {
+        let line = ExecutedOperationLine {
             node: self.node,
             operation,
         };
@@ -179,13 +183,13 @@ fn fields(node: NodeNumber, operation: &LogOperation, leader_term: Option<Term>)
     fields
 }
 
-/// An operation is executed.
-struct ExecutesLine<'a> {
+/// The log line for an executed operation.
+struct ExecutedOperationLine<'a> {
     node: NodeNumber,
     operation: &'a LogOperation,
 }
 
-impl fmt::Display for ExecutesLine<'_> {
+impl fmt::Display for ExecutedOperationLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let op = shown(&self.operation.data);
         let index = self.operation.index;
@@ -202,15 +206,15 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::runtime::held_runs::HeldRuns;
+    use crate::runtime::run_tracker::ExecutorRunTracker;
 
     /// Stdout that blocks until the sender is dropped.
-    struct Reader {
+    struct MockBlockedStdout {
         reads: Receiver<()>,
         seen: Arc<Mutex<Vec<u8>>>,
     }
 
-    impl Write for Reader {
+    impl Write for MockBlockedStdout {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.reads.recv();
             self.seen.lock().unwrap().extend_from_slice(bytes);
@@ -235,7 +239,7 @@ mod tests {
     fn blocked_executor() -> (LogExecutor, Sender<()>, Arc<Mutex<Vec<u8>>>) {
         let (blocker, reads) = channel();
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let reader = Reader {
+        let reader = MockBlockedStdout {
             reads,
             seen: Arc::clone(&seen),
         };
@@ -255,12 +259,12 @@ mod tests {
         operations.collect()
     }
 
-    fn new_run(held: &HeldRuns, from: u64, to: u64) -> Run {
-        let run = crate::effect::Run {
+    fn new_run(held: &ExecutorRunTracker, from: u64, to: u64) -> RevocableOperationRun {
+        let run = crate::effect::OperationRun {
             operations: run(from, to),
             leader_term: None,
         };
-        held.hand_over(run).unwrap()
+        held.hand_out(run).unwrap()
     }
 
     #[test]
@@ -274,7 +278,7 @@ mod tests {
             is_erased: false,
         };
         assert_eq!(
-            ExecutesLine { node: 2, operation }.to_string(),
+            ExecutedOperationLine { node: 2, operation }.to_string(),
             "Node 2 executes op=operation-1 at index=1"
         );
     }
@@ -282,7 +286,7 @@ mod tests {
     #[tokio::test]
     async fn revoked_runs_are_released_and_not_printed() {
         let (executor, blocker, seen) = blocked_executor();
-        let mut held = HeldRuns::default();
+        let mut held = ExecutorRunTracker::default();
         let (runs, queue) = mpsc::channel(8);
         let (executed, done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
@@ -314,7 +318,7 @@ mod tests {
     #[tokio::test]
     async fn an_operation_counts_as_executed_only_after_its_line_is_written() {
         let (executor, blocker, seen) = blocked_executor();
-        let held = HeldRuns::default();
+        let held = ExecutorRunTracker::default();
         let (runs, queue) = mpsc::channel(8);
         let (executed, mut done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
@@ -342,7 +346,7 @@ mod tests {
     async fn stubs_count_as_executed_without_a_line() {
         let (executor, blocker, seen) = blocked_executor();
         drop(blocker);
-        let held = HeldRuns::default();
+        let held = ExecutorRunTracker::default();
         let (executed, done) = watch::channel(OperationIndex(0));
         let mut chunk_bytes = CHUNK_BYTES;
         for (from, to) in [(1, 1), (2, 4)] {

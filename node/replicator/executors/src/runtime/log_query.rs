@@ -2,7 +2,7 @@
 //!
 //! | query | result |
 //! | --- | --- |
-//! | `last` | the last executed operation, whose index comes with every answer; empty before the first |
+//! | `last` | the last executed operation, whose index comes with every response; empty before the first |
 //! | an index in decimal digits | the operation with that index |
 //!
 //! An index after the last executed operation, or before the first operation held, is out of range.
@@ -16,16 +16,20 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ExecutorQueryRejection, LogOperation, QueryRejectionKind};
 use tokio::sync::mpsc;
 
-use super::link::Source;
-use super::query::refusal;
-use crate::runtime::query::Query;
+use super::link::ExecutorLogSource;
+use super::query::rejection;
+use crate::runtime::query::PendingExecutorQuery;
 use crate::snapshot_header::ExecutorKind;
 
-/// Answers queries, one after the other, until the channel closes. A delayed execution does not delay them.
-pub(super) async fn run(kind: ExecutorKind, source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
+/// Serves queries, one after the other, until the channel closes. A delayed execution does not delay them.
+pub(super) async fn run(
+    kind: ExecutorKind,
+    source: Arc<dyn ExecutorLogSource>,
+    mut queries: mpsc::Receiver<PendingExecutorQuery>,
+) {
     while let Some(query) = queries.recv().await {
         let result = match requested_index(kind, &query.text, query.executed.index) {
-            Err(refused) => Err(refused),
+            Err(rejected) => Err(rejected),
             Ok(OperationIndex(0)) => Ok(Bytes::new()),
             Ok(index) => match source.read(index, index, 1).await {
                 Some(fetched) => operation(index, fetched),
@@ -33,7 +37,7 @@ pub(super) async fn run(kind: ExecutorKind, source: Arc<dyn Source>, mut queries
                 None => return,
             },
         };
-        query.answer(result);
+        query.respond(result);
     }
 }
 
@@ -50,11 +54,11 @@ fn requested_index(
         .ok()
         .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
-        None | Some(0) => Err(refusal(
+        None | Some(0) => Err(rejection(
             QueryRejectionKind::Invalid,
             format!("unknown query: the executor {kind} answers 'last' and operation indexes from 1 on"),
         )),
-        Some(index) if index > executed.0 => Err(refusal(
+        Some(index) if index > executed.0 => Err(rejection(
             QueryRejectionKind::OutOfRange,
             format!(
                 "operation {index} is not executed yet: the last executed operation has index {executed}"
@@ -71,12 +75,12 @@ fn operation(
 ) -> Result<Bytes, ExecutorQueryRejection> {
     let operations = match fetched {
         Ok(operations) => operations,
-        Err(FetchError::Busy(busy)) => return Err(refusal(QueryRejectionKind::Busy, busy.to_string())),
+        Err(FetchError::Busy(busy)) => return Err(rejection(QueryRejectionKind::Busy, busy.to_string())),
         Err(FetchError::Damaged(damaged)) => {
-            return Err(refusal(QueryRejectionKind::Busy, damaged.to_string()));
+            return Err(rejection(QueryRejectionKind::Busy, damaged.to_string()));
         }
         Err(FetchError::Compacted { first }) => {
-            return Err(refusal(
+            return Err(rejection(
                 QueryRejectionKind::OutOfRange,
                 format!("operation {index} is no longer held: the first operation held has index {first}"),
             ));
@@ -89,7 +93,7 @@ fn operation(
         .expect("a committed operation is either held or compacted");
     match found.data.len() {
         0..=RESULT_BYTES_MAX => Ok(found.data),
-        bytes => Err(refusal(
+        bytes => Err(rejection(
             QueryRejectionKind::TooLong,
             format!(
                 "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
@@ -126,7 +130,7 @@ mod tests {
             (b"\xff", 7, Err("invalid")),
         ] {
             let found = requested_index(ExecutorKind::Log, text, OperationIndex(executed));
-            let found = found.map_err(|refused| match refused {
+            let found = found.map_err(|rejected| match rejected {
                 ExecutorQueryRejection {
                     why: QueryRejectionKind::Invalid,
                     message: why,

@@ -1,5 +1,5 @@
 //! The outcomes of the operations up to the executed index. Not all of them were executed here: the index also passes operations that are
-//! parked or given up, that the leader's replicator executes, or that a snapshot covers.
+//! parked, dropped or skipped, that the leader's replicator executes, or that a snapshot covers.
 //!
 //! Outcomes are kept as **runs**: consecutive operations with the same outcome.
 
@@ -13,7 +13,7 @@ use crate::snapshot_header::ExecutorKind;
 
 /// The latest outcomes. They change only where an operation has another outcome than the operation before it.
 #[derive(Debug)]
-pub(crate) struct Outcomes {
+pub(crate) struct ExecutionOutcomeTracker {
     known: ExecutionOutcomes,
     /// The executed index that `known` accounts for.
     through: OperationIndex,
@@ -24,7 +24,7 @@ pub(crate) struct Outcomes {
     has_changed: bool,
 }
 
-impl Outcomes {
+impl ExecutionOutcomeTracker {
     /// Earlier processes have dealt with the operations up to `executed`. Those up to `compacted` may have come in a snapshot.
     pub(crate) fn new(
         kind: ExecutorKind,
@@ -185,7 +185,7 @@ impl Outcomes {
 mod tests {
     use super::*;
 
-    fn letters(outcomes: &Outcomes) -> String {
+    fn letters(outcomes: &ExecutionOutcomeTracker) -> String {
         let letter = |index| match outcomes.known().of(index) {
             ExecutionOutcome::Unspecified => '?',
             ExecutionOutcome::Executed => 'x',
@@ -197,15 +197,15 @@ mod tests {
         (1..=outcomes.through.0).map(letter).collect()
     }
 
-    fn complete(outcomes: &mut Outcomes, before: u64, executed: u64, skipped: &[u64]) {
+    fn complete(outcomes: &mut ExecutionOutcomeTracker, before: u64, executed: u64, skipped: &[u64]) {
         for index in skipped {
             outcomes.record(OperationIndex(*index), ExecutionOutcome::Skipped);
         }
         outcomes.completed(OperationIndex(before), OperationIndex(executed));
     }
 
-    fn with_parked(parked: &[u64], executed: u64) -> Outcomes {
-        let mut outcomes = Outcomes::new(
+    fn with_parked(parked: &[u64], executed: u64) -> ExecutionOutcomeTracker {
+        let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
             ExecuteOn::Leader,
             true,
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn executed_skipped_and_passed_operations_are_told_apart() {
-        let mut outcomes = Outcomes::new(
+        let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
             ExecuteOn::Leader,
             true,
@@ -279,8 +279,13 @@ mod tests {
             (ExecutorKind::Exec, ExecuteOn::EveryNode, true, "??-"),
             (ExecutorKind::Exec, ExecuteOn::Leader, false, "??-"),
         ] {
-            let mut outcomes =
-                Outcomes::new(kind, execute_on, may_skip, OperationIndex(0), OperationIndex(2));
+            let mut outcomes = ExecutionOutcomeTracker::new(
+                kind,
+                execute_on,
+                may_skip,
+                OperationIndex(0),
+                OperationIndex(2),
+            );
             outcomes.passed(OperationIndex(3));
             assert_eq!(letters(&outcomes), expected, "{kind:?} {execute_on:?}");
         }
@@ -289,7 +294,7 @@ mod tests {
     #[test]
     fn compacted_operations_may_have_come_in_a_snapshot() {
         for (kind, expected) in [(ExecutorKind::Http, "??x"), (ExecutorKind::StateMachine, "xxx")] {
-            let outcomes = Outcomes::new(
+            let outcomes = ExecutionOutcomeTracker::new(
                 kind,
                 ExecuteOn::EveryNode,
                 false,
@@ -302,7 +307,7 @@ mod tests {
 
     #[test]
     fn oldest_outcomes_become_unknown() {
-        let mut outcomes = Outcomes::new(
+        let mut outcomes = ExecutionOutcomeTracker::new(
             ExecutorKind::Http,
             ExecuteOn::Leader,
             true,

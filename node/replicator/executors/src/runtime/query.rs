@@ -7,21 +7,21 @@ use tokio::sync::mpsc;
 
 /// A query for the executor.
 #[derive(Debug)]
-pub struct Query {
+pub struct PendingExecutorQuery {
     /// The node's ID for the query.
     pub id: u64,
-    /// The last operation that was executed when the query arrived. The answer must come from this state or a
+    /// The last operation that was executed when the query arrived. The response must come from this state or a
     /// later state.
     pub executed: OperationPosition,
     /// At most [`raftlog_proto::QUERY_BYTES_MAX`].
     pub text: Bytes,
-    /// Reserved for the answer, in the queue to the node.
+    /// Reserved for the response, in the queue to the node.
     pub slot: mpsc::OwnedPermit<Result<ReplicateLogResponse, tonic::Status>>,
 }
 
-impl Query {
+impl PendingExecutorQuery {
     /// Sends the node a result of at most [`raftlog_proto::RESULT_BYTES_MAX`].
-    pub(super) fn answer(self, result: Result<Bytes, ExecutorQueryRejection>) {
+    pub(super) fn respond(self, result: Result<Bytes, ExecutorQueryRejection>) {
         let message = FromReplicator::QueryResponse {
             id: self.id,
             index: self.executed.index,
@@ -33,7 +33,7 @@ impl Query {
 }
 
 /// Why there is no result, with a message of one line.
-pub(super) fn refusal(why: QueryRejectionKind, message: impl Into<String>) -> ExecutorQueryRejection {
+pub(super) fn rejection(why: QueryRejectionKind, message: impl Into<String>) -> ExecutorQueryRejection {
     let message = message.into();
     ExecutorQueryRejection { why, message }
 }

@@ -2,7 +2,7 @@
 //! each and 64 MiB in all, and dropped oldest first. A restarted replicator has none, as it does not execute
 //! operations again for their results.
 //!
-//! The executors `http` and `exec` may finish operations ahead of the executed index. Their clients are answered at once.
+//! The executors `http` and `exec` may finish operations ahead of the executed index. Their clients get a response at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,13 +28,13 @@ const FIXED_BYTES: usize = 64;
 
 /// Clones share the same results.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Results {
+pub(crate) struct ExecutionResultCache {
     kept: Arc<Mutex<RecentResults>>,
-    metrics: Metrics,
+    metrics: ResultCacheMetrics,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ResultCacheMetrics {
         /// Bytes of the results that are kept for clients
         bytes: Gauge = "raft_replicator_results_bytes",
         /// Results dropped to make room for newer results
@@ -49,20 +49,20 @@ raftlog_metrics::declare! {
 struct RecentResults {
     results: VecDeque<(OperationIndex, Bytes)>,
     /// Operations after the executed index that are done: at most the window of the scheduler.
-    early: BTreeMap<OperationIndex, Early>,
+    early: BTreeMap<OperationIndex, EarlyCompletion>,
     /// The size of `results` and `early`.
     bytes: usize,
 }
 
 /// An operation that is done, although the executed index has not reached it.
 #[derive(Debug)]
-enum Early {
+enum EarlyCompletion {
     Executed(Option<Bytes>),
     /// The operation is parked, dropped or skipped. The outcomes say which.
     Settled,
 }
 
-impl Early {
+impl EarlyCompletion {
     fn into_result(self) -> Option<Bytes> {
         match self {
             Self::Executed(result) => result,
@@ -73,7 +73,7 @@ impl Early {
 
 impl RecentResults {
     /// Subtracts the size of an entry that has left `early` from `bytes`. Returns its result.
-    fn uncount(&mut self, early: Option<Early>) -> Option<Bytes> {
+    fn uncount(&mut self, early: Option<EarlyCompletion>) -> Option<Bytes> {
         let result = early?.into_result()?;
         self.bytes -= result.len() + FIXED_BYTES;
         Some(result)
@@ -86,7 +86,7 @@ impl RecentResults {
             if self.bytes + bytes <= AFTER_DROP_BYTES {
                 break;
             }
-            if let Early::Executed(result) = early
+            if let EarlyCompletion::Executed(result) = early
                 && let Some(result) = result.take()
             {
                 self.bytes -= result.len() + FIXED_BYTES;
@@ -122,7 +122,7 @@ impl RecentResults {
     }
 }
 
-impl Results {
+impl ExecutionResultCache {
     fn kept(&self) -> MutexGuard<'_, RecentResults> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -165,11 +165,11 @@ impl Results {
                 self.metrics.dropped.inc();
             }
             if kept.bytes + bytes > KEPT_BYTES_MAX {
-                // Early results fill the room. The oldest make way, as their clients have most likely been answered.
+                // Early results fill the cache. The oldest are evicted, as their clients have most likely received them.
                 self.metrics.dropped.inc_by(kept.drop_early(bytes));
             }
             kept.bytes += bytes;
-            let replaced = kept.early.insert(index, Early::Executed(result));
+            let replaced = kept.early.insert(index, EarlyCompletion::Executed(result));
             kept.uncount(replaced);
         }
         while let Some(first) = kept
@@ -188,7 +188,7 @@ impl Results {
     /// The outcome of an operation that is not executed is known, although the executed index may not have reached it.
     pub(crate) fn settle(&self, index: OperationIndex) {
         let mut kept = self.kept();
-        let replaced = kept.early.insert(index, Early::Settled);
+        let replaced = kept.early.insert(index, EarlyCompletion::Settled);
         kept.uncount(replaced);
     }
 
@@ -202,9 +202,9 @@ impl Results {
     }
 
     /// Responses to the requests in `wanted` for operations that are done, such as all up to `executed`, in messages of a bounded size.
-    pub(crate) fn answers(
+    pub(crate) fn responses(
         &self,
-        wanted: &mut Wanted,
+        wanted: &mut AwaitedResults,
         executed: OperationIndex,
         outcomes: &ExecutionOutcomes,
     ) -> Vec<Vec<OperationResult>> {
@@ -226,7 +226,7 @@ impl Results {
         let mut bytes = 0;
         for index in due {
             let (result, skipped) = match kept.early.get(&index) {
-                Some(Early::Executed(result)) => (result.clone(), Some(false)),
+                Some(EarlyCompletion::Executed(result)) => (result.clone(), Some(false)),
                 _ => (kept.get(index), outcomes.is_skipped(index.0)),
             };
             let result_bytes = result.as_ref().map_or(0, Bytes::len);
@@ -253,15 +253,15 @@ impl Results {
 
 /// Results that a node waits for on its stream.
 #[derive(Debug, Default)]
-pub struct Wanted {
+pub struct AwaitedResults {
     indexes: BTreeSet<OperationIndex>,
-    /// Those of them that may be done ahead of the executed index, until the next answers.
+    /// The awaited operations that may be done ahead of the executed index, until the next responses are built.
     unchecked: Vec<OperationIndex>,
     /// Further results, which wait until the node has said what other leaders have done.
     postponed: BTreeSet<OperationIndex>,
 }
 
-impl Wanted {
+impl AwaitedResults {
     /// The most results that a stream may wait for. A node that asks for more is at fault.
     pub(super) const MAX: usize = 1 << 16;
 
@@ -272,18 +272,18 @@ impl Wanted {
         self.len() <= Self::MAX
     }
 
-    /// These answers were not sent. They are due again while the executed index is at or beyond them.
+    /// These responses were not sent. They are due again while the executed index is at or beyond them.
     pub(crate) fn put_back(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) {
         self.indexes.extend(indexes);
     }
 
-    /// These results wait for [`Wanted::take_up_postponed`].
+    /// These results wait for [`AwaitedResults::resume_postponed`].
     pub fn postpone(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) {
         self.postponed.extend(indexes);
     }
 
     /// The node has said what other leaders have done.
-    pub fn take_up_postponed(&mut self) {
+    pub fn resume_postponed(&mut self) {
         self.indexes.append(&mut self.postponed);
     }
 
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn a_repeated_result_replaces_later_results_as_well() {
-        let results = Results::default();
+        let results = ExecutionResultCache::default();
         results.put([
             (OperationIndex(1), result(1)),
             (OperationIndex(3), result(3)),
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn results_are_bounded_and_dropped_oldest_first() {
-        let results = Results::default();
+        let results = ExecutionResultCache::default();
         results.put([(OperationIndex(1), result(RESULT_BYTES_MAX + 1))]);
         assert_eq!(results.kept().get(OperationIndex(1)), None);
         let fit = KEPT_BYTES_MAX / (RESULT_BYTES_MAX + FIXED_BYTES);
@@ -348,31 +348,31 @@ mod tests {
 
     #[test]
     fn an_operation_ahead_of_the_executed_index_is_answered_at_once() {
-        let results = Results::default();
-        let mut wanted = Wanted::default();
-        let answers = |wanted: &mut Wanted, executed| -> Vec<_> {
-            let messages = results.answers(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
-            let answers = messages.into_iter().flatten();
-            answers
+        let results = ExecutionResultCache::default();
+        let mut wanted = AwaitedResults::default();
+        let responses = |wanted: &mut AwaitedResults, executed| -> Vec<_> {
+            let messages = results.responses(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
+            let responses = messages.into_iter().flatten();
+            responses
                 .map(|it| (it.index.0, it.result.map(|result| result.len())))
                 .collect()
         };
         assert!(wanted.add([1, 3].map(OperationIndex)));
-        assert_eq!(answers(&mut wanted, 0), []);
+        assert_eq!(responses(&mut wanted, 0), []);
         let done = [3, 2].map(OperationIndex);
         results.finish(vec![(done[0], Some(result(3))), (done[1], Some(result(2)))], None);
         wanted.check(done);
-        assert_eq!(answers(&mut wanted, 0), [(3, Some(3))]);
+        assert_eq!(responses(&mut wanted, 0), [(3, Some(3))]);
         assert!(wanted.add([OperationIndex(2)]));
-        assert_eq!(answers(&mut wanted, 0), [(2, Some(2))]);
+        assert_eq!(responses(&mut wanted, 0), [(2, Some(2))]);
         results.finish(vec![(OperationIndex(1), None)], Some(OperationIndex(3)));
         assert!(wanted.add([OperationIndex(3)]));
-        assert_eq!(answers(&mut wanted, 3), [(1, None), (3, Some(3))]);
+        assert_eq!(responses(&mut wanted, 3), [(1, None), (3, Some(3))]);
     }
 
     #[test]
     fn early_results_count_towards_the_limit() {
-        let results = Results::default();
+        let results = ExecutionResultCache::default();
         let longest = result(RESULT_BYTES_MAX);
         let early = (2..3_000).map(|index| (OperationIndex(index), Some(longest.clone())));
         results.finish(early.collect(), None);
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_result_is_due_once_its_operation_is_executed() {
-        let mut wanted = Wanted::default();
+        let mut wanted = AwaitedResults::default();
         assert!(wanted.add([5, 2, 9].map(OperationIndex)));
         for (executed, expected) in [(1, &[][..]), (4, &[2]), (5, &[5]), (8, &[]), (20, &[9])] {
             let now: Vec<_> = wanted
@@ -394,6 +394,6 @@ mod tests {
                 .collect();
             assert_eq!(now, expected, "{executed}");
         }
-        assert!(!wanted.add((0..=u64::try_from(Wanted::MAX).unwrap()).map(OperationIndex)));
+        assert!(!wanted.add((0..=u64::try_from(AwaitedResults::MAX).unwrap()).map(OperationIndex)));
     }
 }

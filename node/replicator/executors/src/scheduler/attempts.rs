@@ -8,10 +8,10 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::Key;
+use super::backlog::BacklogQueueKey;
 use super::config::BatchCapacity;
-use super::deliveries::{Beginning, Delivery, Phase, Role, Sequence};
-use super::{Effect, Scheduler};
+use super::deliveries::{AttemptSequence, AttemptStart, DeliveryPhase, DeliveryRole, ScheduledDelivery};
+use super::{DeliveryScheduler, SchedulerEffect};
 
 /// Limit for the weight of the parked operations that are loaded at a time.
 const LOAD_BYTES_MAX: usize = 4 << 20;
@@ -22,31 +22,31 @@ const NO_JITTER: f64 = 1.0;
 
 /// The facts about earlier attempts that the choice of the next one depends on.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct AttemptHistory {
     /// The sequence number of the last operation that was attempted.
-    last: Sequence,
+    last: AttemptSequence,
     /// The highest sequence number that has succeeded; 0 if none has. A late success of an earlier attempt does not change it.
-    pub(super) succeeded: Sequence,
+    pub(super) succeeded: AttemptSequence,
     /// The last attempt was of a suspect or a parked operation, so a fresh operation, which has not failed, comes next. Otherwise, several
     /// that time out would starve the fresh ones, because one of them would always be due.
     is_fresh_next: bool,
     /// Before this time, parked operations are retried only if no other operation waits.
     pub(super) parked_retries_from: MonotonicTime,
     /// The load in progress, which takes a slot.
-    load: Option<Load>,
+    load: Option<ParkedQueueLoad>,
 }
 
 /// A held queue whose first operations are being loaded.
 #[derive(Debug)]
-struct Load {
-    key: Key,
+struct ParkedQueueLoad {
+    key: BacklogQueueKey,
     first: OperationIndex,
-    role: Role,
+    role: DeliveryRole,
 }
 
-impl History {
-    pub(super) fn next(&self) -> Sequence {
-        Sequence(self.last.0 + 1)
+impl AttemptHistory {
+    pub(super) fn next(&self) -> AttemptSequence {
+        AttemptSequence(self.last.0 + 1)
     }
 
     /// Notes that the retry of a parked operation has failed after this long. Further retries pause, so that they keep to their share.
@@ -56,7 +56,7 @@ impl History {
     }
 }
 
-impl Scheduler {
+impl DeliveryScheduler {
     /// Begins an attempt, or the load of parked operations for one. Returns false if there is nothing to begin.
     pub(super) fn begin_next(&mut self, now: MonotonicTime) -> bool {
         let parallel = self.config.parallel;
@@ -93,7 +93,7 @@ impl Scheduler {
                 && !is_loading
             {
                 self.history.is_fresh_next = true;
-                self.load(now, first, Role::ParkedRetry);
+                self.load(now, first, DeliveryRole::ParkedRetry);
                 return true;
             }
         }
@@ -104,52 +104,57 @@ impl Scheduler {
         if fresh == ready {
             // A batch takes only its share of the ready subjects, so that the other free slots get some too.
             let subjects = self.backlog.ready_queues().div_ceil(free);
-            let claims = self.backlog.claim_ready(self.capacity(Role::Ordinary), subjects);
-            self.attempt(now, Delivery::new(claims, Role::Ordinary));
+            let claims = self
+                .backlog
+                .claim_ready(self.capacity(DeliveryRole::Ordinary), subjects);
+            self.attempt(now, ScheduledDelivery::new(claims, DeliveryRole::Ordinary));
         } else {
-            self.load(now, first, Role::Ordinary);
+            self.load(now, first, DeliveryRole::Ordinary);
         }
         true
     }
 
     /// The maximum number of operations in an attempt. Only ordinary deliveries are batches.
-    fn batch(&self, role: Role) -> usize {
-        self.config.batch.filter(|_| role == Role::Ordinary).unwrap_or(1)
+    fn batch(&self, role: DeliveryRole) -> usize {
+        self.config
+            .batch
+            .filter(|_| role == DeliveryRole::Ordinary)
+            .unwrap_or(1)
     }
 
-    fn capacity(&self, role: Role) -> BatchCapacity {
+    fn capacity(&self, role: DeliveryRole) -> BatchCapacity {
         BatchCapacity::new(self.batch(role), self.batch_limit)
     }
 
-    fn attempt(&mut self, now: MonotonicTime, mut delivery: Delivery) {
+    fn attempt(&mut self, now: MonotonicTime, mut delivery: ScheduledDelivery) {
         let operations = delivery.claims.iter().map(|claim| &claim.operation);
         if !operations
             .clone()
             .all(|operation| self.backlog.may_attempt(operation.index))
         {
             // A command has removed some of them, or paused their queues.
-            return self.dissolve(delivery);
+            return self.requeue(delivery);
         }
         let operations: Vec<_> = operations.cloned().collect();
-        delivery.last = Beginning {
+        delivery.last = AttemptStart {
             sequence: self.history.next(),
             time: now,
             succeeded: self.history.succeeded,
         };
         self.history.last.0 += operations.len() as u64;
         delivery.first.get_or_insert(delivery.last);
-        delivery.phase = Phase::Running;
+        delivery.phase = DeliveryPhase::Running;
         delivery.awaits_success = false;
         let failed = match (&delivery.failing, delivery.role) {
             (Some(failing), _) => Some(failing.last.attempts),
-            (None, Role::ParkedRetry) => {
+            (None, DeliveryRole::ParkedRetry) => {
                 let hold = self.backlog.hold_of(operations[0].index);
                 hold.map(|(_, hold)| hold.status.attempts)
             }
             (None, _) => None,
         };
         let id = self.deliveries.insert(delivery);
-        self.effects.push(Effect::Attempt {
+        self.effects.push(SchedulerEffect::Attempt {
             id,
             operations,
             number: failed.unwrap_or(0) + 1,
@@ -157,25 +162,25 @@ impl Scheduler {
     }
 
     /// Returns the operations of a delivery to their queues.
-    pub(super) fn dissolve(&mut self, delivery: Delivery) {
+    pub(super) fn requeue(&mut self, delivery: ScheduledDelivery) {
         for claim in delivery.halves.into_iter().flatten().chain(delivery.claims) {
             self.backlog.release(&claim.key);
         }
     }
 
-    /// Asks for the first operations of a held queue, because the data of parked operations are only in the store.
-    fn load(&mut self, now: MonotonicTime, first: OperationIndex, role: Role) {
+    /// Requests the first operations of a held queue, because the data of parked operations are only in the store.
+    fn load(&mut self, now: MonotonicTime, first: OperationIndex, role: DeliveryRole) {
         let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
-        self.history.load = Some(Load { key, first, role });
+        self.history.load = Some(ParkedQueueLoad { key, first, role });
         if parked.is_empty() {
             self.loaded(now, &[]);
         } else {
-            self.effects.push(Effect::Load(parked));
+            self.effects.push(SchedulerEffect::Load(parked));
         }
     }
 
     pub(super) fn loaded(&mut self, now: MonotonicTime, operations: &[LogOperation]) {
-        let Some(Load { key, first, role }) = self.history.load.take() else {
+        let Some(ParkedQueueLoad { key, first, role }) = self.history.load.take() else {
             return;
         };
         if self.backlog.contains(first) {
@@ -188,7 +193,7 @@ impl Scheduler {
                     NO_JITTER,
                 );
             } else {
-                self.deliveries.insert(Delivery::new(claims, role));
+                self.deliveries.insert(ScheduledDelivery::new(claims, role));
             }
         }
         self.backlog.release(&key);

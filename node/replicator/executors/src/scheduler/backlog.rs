@@ -13,28 +13,28 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::config::{BatchCapacity, Config};
-use super::parking::{Change, ParkedEntry, ParkedState, ParkedStatus};
+use super::config::{BatchCapacity, SchedulerConfig};
+use super::parking::{ParkedEntry, ParkedState, ParkedStatus, SchedulerParkingChange};
 
 /// Identifies a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Key {
+pub(super) enum BacklogQueueKey {
     /// Empty for operations without a subject.
     Subject(Arc<str>),
     /// A held operation without a subject.
     Alone(OperationIndex),
 }
 
-/// A claimed operation. It has to be [released](Backlog::release), even if it has left the backlog meanwhile.
+/// A claimed operation. It has to be [released](SchedulerBacklog::release), even if it has left the backlog meanwhile.
 #[derive(Debug)]
-pub(super) struct Claim {
-    pub(super) key: Key,
+pub(super) struct ClaimedOperation {
+    pub(super) key: BacklogQueueKey,
     pub(super) operation: LogOperation,
 }
 
 /// The state of the first operation of a held queue.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Hold {
+pub(super) struct HeldQueueState {
     pub(super) status: ParkedStatus,
     /// The attempts that count towards their limit.
     pub(super) counted: u64,
@@ -43,25 +43,25 @@ pub(super) struct Hold {
 }
 
 #[derive(Debug)]
-struct Entry {
-    key: Key,
+struct BacklogEntry {
+    key: BacklogQueueKey,
     weight: usize,
     /// Absent once the operation is parked: the store has it then.
     operation: Option<Box<LogOperation>>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct BacklogQueue {
     /// Ascending. Empty only while there are claims or pauses.
     indexes: VecDeque<OperationIndex>,
     /// The number of claims that are not released yet. A reservation counts as one claim.
     claims: usize,
     pauses: usize,
-    hold: Option<Box<Hold>>,
-    listed: Option<Listing>,
+    hold: Option<Box<HeldQueueState>>,
+    listed: Option<QueueWaitListEntry>,
 }
 
-impl Queue {
+impl BacklogQueue {
     fn is_free(&self) -> bool {
         self.claims == 0 && self.pauses == 0
     }
@@ -69,33 +69,33 @@ impl Queue {
 
 /// The list in which a free queue waits for a delivery, with its first operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Listing {
+enum QueueWaitListEntry {
     Ready(OperationIndex),
     Released(OperationIndex),
     Retry(MonotonicTime, OperationIndex),
 }
 
 #[derive(Debug, Default)]
-struct Lists {
+struct QueueWaitLists {
     /// Queues that are not held.
     ready: BTreeSet<OperationIndex>,
-    /// Held queues in the state `Waiting`: a command has asked for a retry, or the previous first operation has left the queue. The name
+    /// Held queues in the state `ReadIndexWait`: a command has asked for a retry, or the previous first operation has left the queue. The name
     /// has nothing to do with the release of a claim.
     released: BTreeSet<OperationIndex>,
     /// Held queues in the state `Retrying`.
     retries: BTreeSet<(MonotonicTime, OperationIndex)>,
 }
 
-impl Lists {
-    fn relist(&mut self, queue: &mut Queue, planted: Planted) {
+impl QueueWaitLists {
+    fn relist(&mut self, queue: &mut BacklogQueue, planted: Planted) {
         let is_free = queue.is_free();
         plant!(planted, SubjectTwiceAtATime, let is_free = is_free || (queue.hold.is_none() && queue.pauses == 0));
         let first = queue.indexes.front().filter(|_| is_free);
         let listing = first.and_then(|&first| match &queue.hold {
-            None => Some(Listing::Ready(first)),
+            None => Some(QueueWaitListEntry::Ready(first)),
             Some(hold) => match hold.status.state {
-                ParkedState::Waiting => Some(Listing::Released(first)),
-                ParkedState::Retrying => Some(Listing::Retry(hold.due, first)),
+                ParkedState::Waiting => Some(QueueWaitListEntry::Released(first)),
+                ParkedState::Retrying => Some(QueueWaitListEntry::Retry(hold.due, first)),
                 ParkedState::GivenUp => None,
             },
         });
@@ -103,27 +103,27 @@ impl Lists {
             return;
         }
         match std::mem::replace(&mut queue.listed, listing) {
-            Some(Listing::Ready(first)) => self.ready.remove(&first),
-            Some(Listing::Released(first)) => self.released.remove(&first),
-            Some(Listing::Retry(due, first)) => self.retries.remove(&(due, first)),
+            Some(QueueWaitListEntry::Ready(first)) => self.ready.remove(&first),
+            Some(QueueWaitListEntry::Released(first)) => self.released.remove(&first),
+            Some(QueueWaitListEntry::Retry(due, first)) => self.retries.remove(&(due, first)),
             None => false,
         };
         match listing {
-            Some(Listing::Ready(first)) => self.ready.insert(first),
-            Some(Listing::Released(first)) => self.released.insert(first),
-            Some(Listing::Retry(due, first)) => self.retries.insert((due, first)),
+            Some(QueueWaitListEntry::Ready(first)) => self.ready.insert(first),
+            Some(QueueWaitListEntry::Released(first)) => self.released.insert(first),
+            Some(QueueWaitListEntry::Retry(due, first)) => self.retries.insert((due, first)),
             None => false,
         };
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct SchedulerBacklog {
     planted: Planted,
-    entries: BTreeMap<OperationIndex, Entry>,
+    entries: BTreeMap<OperationIndex, BacklogEntry>,
     /// Never iterated, so that runs are reproducible.
-    queues: HashMap<Key, Queue>,
-    lists: Lists,
+    queues: HashMap<BacklogQueueKey, BacklogQueue>,
+    lists: QueueWaitLists,
     /// The operations of held queues that are not parked yet.
     to_park: BTreeSet<OperationIndex>,
     parked: usize,
@@ -134,7 +134,7 @@ pub(super) struct Backlog {
     ended_queues: u64,
 }
 
-impl Backlog {
+impl SchedulerBacklog {
     /// Begins with these parked operations, in ascending order.
     pub(super) fn new(parked: Vec<ParkedEntry>, planted: Planted) -> Self {
         let mut backlog = Self {
@@ -143,7 +143,7 @@ impl Backlog {
         };
         for entry in parked {
             let key = match entry.subject.as_str() {
-                "" => Key::Alone(entry.index),
+                "" => BacklogQueueKey::Alone(entry.index),
                 subject => {
                     let key = backlog.key(subject);
                     plant!(planted, ParkedOvertaken, let key = backlog.key(&format!("{subject}?")));
@@ -155,14 +155,14 @@ impl Backlog {
             let queue = backlog.queues.entry(key.clone()).or_default();
             queue.indexes.push_back(entry.index);
             queue.hold.get_or_insert_with(|| {
-                Box::new(Hold {
+                Box::new(HeldQueueState {
                     counted: entry.status.attempts,
                     status: entry.status,
                     due: MonotonicTime::default(),
                 })
             });
             backlog.lists.relist(queue, planted);
-            let parked = Entry {
+            let parked = BacklogEntry {
                 key,
                 weight: entry.weight,
                 operation: None,
@@ -173,8 +173,8 @@ impl Backlog {
     }
 
     /// The key of a subject. If the subject has a queue, the key shares the text of that queue's key.
-    fn key(&self, subject: &str) -> Key {
-        let key = Key::Subject(subject.into());
+    fn key(&self, subject: &str) -> BacklogQueueKey {
+        let key = BacklogQueueKey::Subject(subject.into());
         self.queues
             .get_key_value(&key)
             .map_or(key, |(known, _)| known.clone())
@@ -194,7 +194,7 @@ impl Backlog {
             self.to_park.insert(index);
         }
         self.lists.relist(queue, self.planted);
-        let entry = Entry {
+        let entry = BacklogEntry {
             key,
             weight: operation.weight(),
             operation: Some(Box::new(operation)),
@@ -239,7 +239,7 @@ impl Backlog {
         entry.operation
     }
 
-    fn update(&mut self, key: &Key, change: impl FnOnce(&mut Queue)) {
+    fn update(&mut self, key: &BacklogQueueKey, change: impl FnOnce(&mut BacklogQueue)) {
         let queue = self
             .queues
             .get_mut(key)
@@ -252,19 +252,19 @@ impl Backlog {
         }
     }
 
-    pub(super) fn release(&mut self, key: &Key) {
+    pub(super) fn release(&mut self, key: &BacklogQueueKey) {
         self.update(key, |queue| queue.claims -= 1);
     }
 
-    /// Pauses the queue with this operation, also for operations that join it later, until it is [unpaused](Backlog::unpause).
-    pub(super) fn pause(&mut self, index: OperationIndex) -> Key {
+    /// Pauses the queue with this operation, also for operations that join it later, until it is [unpaused](SchedulerBacklog::unpause).
+    pub(super) fn pause(&mut self, index: OperationIndex) -> BacklogQueueKey {
         let key = self.entries[&index].key.clone();
         self.update(&key, |queue| queue.pauses += 1);
         self.pauses += 1;
         key
     }
 
-    pub(super) fn unpause(&mut self, key: &Key) {
+    pub(super) fn unpause(&mut self, key: &BacklogQueueKey) {
         self.update(key, |queue| queue.pauses -= 1);
         self.pauses -= 1;
     }
@@ -276,7 +276,11 @@ impl Backlog {
     }
 
     /// Claims the oldest operations of queues that are ready, and of at most `queues_max` of them, in log order.
-    pub(super) fn claim_ready(&mut self, mut capacity: BatchCapacity, mut queues_max: usize) -> Vec<Claim> {
+    pub(super) fn claim_ready(
+        &mut self,
+        mut capacity: BatchCapacity,
+        mut queues_max: usize,
+    ) -> Vec<ClaimedOperation> {
         let mut claims = Vec::new();
         // The next operation of each queue that is in the batch.
         let mut later: BinaryHeap<Reverse<OperationIndex>> = BinaryHeap::new();
@@ -305,7 +309,7 @@ impl Backlog {
             if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
-            claims.push(Claim {
+            claims.push(ClaimedOperation {
                 key: entry.key.clone(),
                 operation: operation.clone(),
             });
@@ -313,14 +317,14 @@ impl Backlog {
         claims
     }
 
-    /// Reserves the held queue that begins with `first`, until it is [released](Backlog::release). Returns it with the parked operations among
+    /// Reserves the held queue that begins with `first`, until it is [released](SchedulerBacklog::release). Returns it with the parked operations among
     /// its first operations, which have to be loaded.
     pub(super) fn reserve(
         &mut self,
         first: OperationIndex,
         count: usize,
         bytes_max: usize,
-    ) -> (Key, Vec<OperationIndex>) {
+    ) -> (BacklogQueueKey, Vec<OperationIndex>) {
         let key = self.entries[&first].key.clone();
         self.update(&key, |queue| queue.claims += 1);
         let mut parked = Vec::new();
@@ -339,10 +343,10 @@ impl Backlog {
     /// Claims the first operations of a reserved queue, as far as their data are known. `loaded` is ascending.
     pub(super) fn claim_reserved(
         &mut self,
-        key: &Key,
+        key: &BacklogQueueKey,
         loaded: &[LogOperation],
         mut capacity: BatchCapacity,
-    ) -> Vec<Claim> {
+    ) -> Vec<ClaimedOperation> {
         let data = |index: &OperationIndex| {
             self.entries[index].operation.as_deref().or_else(|| {
                 let found = loaded.binary_search_by_key(index, |operation| operation.index);
@@ -352,7 +356,7 @@ impl Backlog {
         let operations = self.queues[key].indexes.iter().map_while(data);
         let claims: Vec<_> = operations
             .take_while(|operation| capacity.take(operation))
-            .map(|operation| Claim {
+            .map(|operation| ClaimedOperation {
                 key: key.clone(),
                 operation: operation.clone(),
             })
@@ -362,19 +366,24 @@ impl Backlog {
     }
 
     /// Holds the queue that begins with `first`, or changes its hold. An operation without a subject gets a queue of its own.
-    pub(super) fn hold(&mut self, first: OperationIndex, hold: Hold, changes: &mut Vec<Change>) {
+    pub(super) fn hold(
+        &mut self,
+        first: OperationIndex,
+        hold: HeldQueueState,
+        changes: &mut Vec<SchedulerParkingChange>,
+    ) {
         let entry = self
             .entries
             .get_mut(&first)
             .expect("the operation is in the backlog");
         if entry.operation.is_none() {
-            changes.push(Change::Status {
+            changes.push(SchedulerParkingChange::Status {
                 index: first,
                 status: hold.status.clone(),
             });
         }
-        if matches!(&entry.key, Key::Subject(subject) if subject.is_empty()) {
-            let shared = std::mem::replace(&mut entry.key, Key::Alone(first));
+        if matches!(&entry.key, BacklogQueueKey::Subject(subject) if subject.is_empty()) {
+            let shared = std::mem::replace(&mut entry.key, BacklogQueueKey::Alone(first));
             self.update(&shared, |queue| {
                 assert_eq!(
                     queue.indexes.pop_front(),
@@ -383,7 +392,7 @@ impl Backlog {
                 );
             });
             self.queues
-                .entry(Key::Alone(first))
+                .entry(BacklogQueueKey::Alone(first))
                 .or_default()
                 .indexes
                 .push_back(first);
@@ -402,7 +411,12 @@ impl Backlog {
     }
 
     /// Parks the operations of held queues up to and including `end`, in log order, while there is room.
-    pub(super) fn park_more(&mut self, end: OperationIndex, config: &Config, changes: &mut Vec<Change>) {
+    pub(super) fn park_more(
+        &mut self,
+        end: OperationIndex,
+        config: &SchedulerConfig,
+        changes: &mut Vec<SchedulerParkingChange>,
+    ) {
         while let Some(&index) = self.to_park.first().filter(|first| **first <= end) {
             let entry = self
                 .entries
@@ -424,7 +438,7 @@ impl Backlog {
                 .as_ref()
                 .filter(|_| queue.indexes.front() == Some(&index));
             let status = hold.map(|hold| hold.status.clone()).unwrap_or_default();
-            changes.push(Change::Parked { operation, status });
+            changes.push(SchedulerParkingChange::Parked { operation, status });
         }
     }
 
@@ -453,25 +467,26 @@ impl Backlog {
         self.entries.get(&index)?.operation.as_deref()
     }
 
-    pub(super) fn is_in(&self, index: OperationIndex, key: &Key) -> bool {
+    pub(super) fn is_in(&self, index: OperationIndex, key: &BacklogQueueKey) -> bool {
         self.entries.get(&index).is_some_and(|entry| entry.key == *key)
     }
 
     /// The first operation and the hold of the queue with this operation, if that queue is held.
-    pub(super) fn hold_of(&self, index: OperationIndex) -> Option<(OperationIndex, &Hold)> {
+    pub(super) fn hold_of(&self, index: OperationIndex) -> Option<(OperationIndex, &HeldQueueState)> {
         let queue = &self.queues[&self.entries.get(&index)?.key];
         Some((*queue.indexes.front()?, queue.hold.as_deref()?))
     }
 
     pub(super) fn has_subject(&self, subject: &str) -> bool {
-        self.queues.contains_key(&Key::Subject(subject.into()))
+        self.queues
+            .contains_key(&BacklogQueueKey::Subject(subject.into()))
     }
 
     /// The operations of held queues, in log order: of all, or of those with this subject. It visits the whole backlog.
     pub(super) fn held(&self, subject: Option<&str>) -> Vec<OperationIndex> {
-        let is_selected = |key: &Key| match key {
-            Key::Subject(own) => subject.is_none_or(|subject| subject == &**own),
-            Key::Alone(_) => subject.is_none_or(str::is_empty),
+        let is_selected = |key: &BacklogQueueKey| match key {
+            BacklogQueueKey::Subject(own) => subject.is_none_or(|subject| subject == &**own),
+            BacklogQueueKey::Alone(_) => subject.is_none_or(str::is_empty),
         };
         let entries = self.entries.iter();
         entries

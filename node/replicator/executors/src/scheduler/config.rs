@@ -4,13 +4,13 @@ use raftlog_planted::Planted;
 use raftlog_replicate_log::LogOperation;
 
 use super::parking::PARKED_MAX;
-use super::policy::{OnFailure, Policy};
+use super::policy::{ExecutorRetryPolicy, OnFailure};
 
-/// Settings of a [`Scheduler`](super::Scheduler).
+/// Settings of a [`DeliveryScheduler`](super::DeliveryScheduler).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Config {
+pub struct SchedulerConfig {
     /// Retries, and when they end.
-    pub policy: Policy,
+    pub policy: ExecutorRetryPolicy,
     /// Attempts at a time; at least 1.
     pub parallel: usize,
     /// Operations in an attempt; absent without batches.
@@ -19,19 +19,19 @@ pub struct Config {
     pub park_after: u64,
     /// Limit for the number of parked operations.
     pub parked_max: usize,
-    /// Limit for the [weight](Operation::weight) of parked operations.
+    /// Limit for the [weight](LogOperation::weight) of parked operations.
     pub parked_bytes_max: usize,
     /// Execution runs at most this many operations ahead of the executed index.
     pub window: usize,
-    /// Execution runs at most this [weight](Operation::weight) ahead of the executed index, but at least one operation.
+    /// Execution runs at most this [weight](LogOperation::weight) ahead of the executed index, but at least one operation.
     pub window_bytes: usize,
     /// Bugs that tests of the simulator plant.
     pub planted: Planted,
 }
 
-impl Config {
+impl SchedulerConfig {
     /// The defaults: one operation at a time.
-    pub fn new(policy: Policy) -> Self {
+    pub fn new(policy: ExecutorRetryPolicy) -> Self {
         Self {
             policy,
             parallel: 1,

@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_time::MonotonicTime;
 
-use super::backlog::Claim;
-use super::messages::{AttemptId, Failure};
+use super::backlog::ClaimedOperation;
+use super::messages::{AttemptId, OperationFailure};
 
 /// Numbers the operations of all attempts in the order in which the attempts begin. It tells which of two attempts came later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Sequence(pub(super) u64);
+pub(super) struct AttemptSequence(pub(super) u64);
 
 /// The beginning of an attempt.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Beginning {
+pub(super) struct AttemptStart {
     /// The sequence number of its first operation.
-    pub(super) sequence: Sequence,
+    pub(super) sequence: AttemptSequence,
     pub(super) time: MonotonicTime,
     /// The highest sequence number that had succeeded by then; 0 if none had.
-    pub(super) succeeded: Sequence,
+    pub(super) succeeded: AttemptSequence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum DeliveryRole {
     /// The delivery takes one of the `parallel` slots, also between its attempts, so that a failing endpoint gets no further operations.
     Ordinary,
     /// The delivery is parked if it fails while other subjects succeed. It takes no slot, so that they can be attempted.
@@ -32,126 +32,128 @@ pub(super) enum Role {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum DeliveryPhase {
     /// The next attempt may begin at this time. `Time::default()` means at once.
     Due(MonotonicTime),
     Running,
-    /// With `--on-failure stop`.
-    GivenUp,
+    /// The delivery has failed permanently, with `--on-failure stop`.
+    Stopped,
 }
 
 /// The failed attempts of a delivery.
 #[derive(Debug)]
-pub(super) struct Failing {
-    pub(super) last: Failure,
+pub(super) struct DeliveryRetryState {
+    pub(super) last: OperationFailure,
     /// The attempts that count towards the limits.
     pub(super) counted: u64,
     /// The next sequence number at the time of the last failure. An attempt with this number or a higher number began after that failure.
-    pub(super) next_sequence: Sequence,
+    pub(super) next_sequence: AttemptSequence,
     /// The earliest time for the next attempt that the endpoint accepts.
     pub(super) not_before: MonotonicTime,
 }
 
 #[derive(Debug)]
-pub(super) struct Delivery {
+pub(super) struct ScheduledDelivery {
     /// The operations of the next attempt, in log order. Never empty.
-    pub(super) claims: Vec<Claim>,
+    pub(super) claims: Vec<ClaimedOperation>,
     /// The second halves of a halved batch. The last is next.
-    pub(super) halves: Vec<Vec<Claim>>,
+    pub(super) halves: Vec<Vec<ClaimedOperation>>,
     /// The batch that this is a part of has failed too often: parts are halved at their first failure.
     pub(super) is_halving: bool,
-    pub(super) role: Role,
-    pub(super) phase: Phase,
+    pub(super) role: DeliveryRole,
+    pub(super) phase: DeliveryPhase,
     /// The beginning of the first attempt; absent before it.
-    pub(super) first: Option<Beginning>,
+    pub(super) first: Option<AttemptStart>,
     /// The beginning of the last attempt.
-    pub(super) last: Beginning,
-    pub(super) failing: Option<Failing>,
+    pub(super) last: AttemptStart,
+    pub(super) failing: Option<DeliveryRetryState>,
     /// A suspect that is tried again early when a later attempt of another subject succeeds.
     pub(super) awaits_success: bool,
 }
 
-impl Delivery {
-    pub(super) fn new(claims: Vec<Claim>, role: Role) -> Self {
+impl ScheduledDelivery {
+    pub(super) fn new(claims: Vec<ClaimedOperation>, role: DeliveryRole) -> Self {
         assert!(!claims.is_empty(), "a delivery has operations");
         Self {
             claims,
             halves: Vec::new(),
             is_halving: false,
             role,
-            phase: Phase::Due(MonotonicTime::default()),
+            phase: DeliveryPhase::Due(MonotonicTime::default()),
             first: None,
-            last: Beginning::default(),
+            last: AttemptStart::default(),
             failing: None,
             awaits_success: false,
         }
     }
 
-    pub(super) fn first_sequence(&self) -> Sequence {
+    pub(super) fn first_sequence(&self) -> AttemptSequence {
         self.first.unwrap_or(self.last).sequence
     }
 }
 
 /// All deliveries, with the orders in which they are looked up. A delivery is taken out to be changed, and gets a new ID when it returns.
 #[derive(Debug, Default)]
-pub(super) struct Deliveries {
-    all: BTreeMap<AttemptId, Delivery>,
+pub(super) struct DeliveryTable {
+    all: BTreeMap<AttemptId, ScheduledDelivery>,
     last_id: u64,
     due: BTreeSet<(MonotonicTime, AttemptId)>,
     due_suspects: BTreeSet<(MonotonicTime, AttemptId)>,
-    given_up: BTreeSet<(Sequence, AttemptId)>,
+    stopped: BTreeSet<(AttemptSequence, AttemptId)>,
     /// By the sequence number of their first attempt.
-    failing: BTreeSet<(Sequence, AttemptId)>,
+    failing: BTreeSet<(AttemptSequence, AttemptId)>,
     /// By the first sequence number whose success they wait for.
-    awaiting_success: BTreeSet<(Sequence, AttemptId)>,
+    awaiting_success: BTreeSet<(AttemptSequence, AttemptId)>,
     running: usize,
     suspects: usize,
     parked_retries: usize,
 }
 
-/// Whether a delivery enters the lists and counts of [`Deliveries`], or leaves them.
+/// Whether a delivery enters the lists and counts of [`DeliveryTable`], or leaves them.
 #[derive(Clone, Copy)]
-enum Listing {
+enum DeliveryListChange {
     Enters,
     Leaves,
 }
 
-impl Deliveries {
-    pub(super) fn insert(&mut self, delivery: Delivery) -> AttemptId {
+impl DeliveryTable {
+    pub(super) fn insert(&mut self, delivery: ScheduledDelivery) -> AttemptId {
         self.last_id += 1;
         let id = AttemptId(self.last_id);
-        self.update_lists(id, &delivery, Listing::Enters);
+        self.update_lists(id, &delivery, DeliveryListChange::Enters);
         self.all.insert(id, delivery);
         id
     }
 
-    pub(super) fn remove(&mut self, id: AttemptId) -> Delivery {
+    pub(super) fn remove(&mut self, id: AttemptId) -> ScheduledDelivery {
         let delivery = self.all.remove(&id).expect("the delivery exists");
-        self.update_lists(id, &delivery, Listing::Leaves);
+        self.update_lists(id, &delivery, DeliveryListChange::Leaves);
         delivery
     }
 
-    fn update_lists(&mut self, id: AttemptId, delivery: &Delivery, listing: Listing) {
-        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, listing: Listing) {
+    fn update_lists(&mut self, id: AttemptId, delivery: &ScheduledDelivery, listing: DeliveryListChange) {
+        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, listing: DeliveryListChange) {
             match listing {
-                Listing::Enters => list.insert(value),
-                Listing::Leaves => list.remove(&value),
+                DeliveryListChange::Enters => list.insert(value),
+                DeliveryListChange::Leaves => list.remove(&value),
             };
         }
         let count = |count: &mut usize| match listing {
-            Listing::Enters => *count += 1,
-            Listing::Leaves => *count -= 1,
+            DeliveryListChange::Enters => *count += 1,
+            DeliveryListChange::Leaves => *count -= 1,
         };
         match (delivery.phase, delivery.role) {
-            (Phase::Due(due), Role::Suspect) => set(&mut self.due_suspects, (due, id), listing),
-            (Phase::Due(due), _) => set(&mut self.due, (due, id), listing),
-            (Phase::Running, _) => count(&mut self.running),
-            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_sequence(), id), listing),
+            (DeliveryPhase::Due(due), DeliveryRole::Suspect) => {
+                set(&mut self.due_suspects, (due, id), listing)
+            }
+            (DeliveryPhase::Due(due), _) => set(&mut self.due, (due, id), listing),
+            (DeliveryPhase::Running, _) => count(&mut self.running),
+            (DeliveryPhase::Stopped, _) => set(&mut self.stopped, (delivery.first_sequence(), id), listing),
         }
         match delivery.role {
-            Role::Ordinary => {}
-            Role::Suspect => count(&mut self.suspects),
-            Role::ParkedRetry => count(&mut self.parked_retries),
+            DeliveryRole::Ordinary => {}
+            DeliveryRole::Suspect => count(&mut self.suspects),
+            DeliveryRole::ParkedRetry => count(&mut self.parked_retries),
         }
         if let Some(failing) = &delivery.failing {
             set(&mut self.failing, (delivery.first_sequence(), id), listing);
@@ -161,7 +163,7 @@ impl Deliveries {
         }
     }
 
-    pub(super) fn get(&self, id: AttemptId) -> &Delivery {
+    pub(super) fn get(&self, id: AttemptId) -> &ScheduledDelivery {
         &self.all[&id]
     }
 
@@ -191,16 +193,16 @@ impl Deliveries {
         self.due_suspects.first().copied()
     }
 
-    pub(super) fn first_given_up(&self) -> Option<AttemptId> {
-        self.given_up.first().map(|(_, id)| *id)
+    pub(super) fn first_stopped(&self) -> Option<AttemptId> {
+        self.stopped.first().map(|(_, id)| *id)
     }
 
     /// The deliveries that have failed, oldest first, with the sequence number of their first attempt.
-    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (Sequence, AttemptId)> {
+    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (AttemptSequence, AttemptId)> {
         self.failing.iter().copied()
     }
 
-    pub(super) fn first_awaiting_success(&self) -> Option<(Sequence, AttemptId)> {
+    pub(super) fn first_awaiting_success(&self) -> Option<(AttemptSequence, AttemptId)> {
         self.awaiting_success.first().copied()
     }
 }

@@ -6,10 +6,10 @@ use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
-use super::parking::Takeover;
+use super::parking::SchedulerTakeover;
 
 #[derive(Debug, Default)]
-pub(super) struct Inherited {
+pub(super) struct InheritedOperations {
     /// The operations that were parked, dropped or skipped.
     indexes: BTreeSet<OperationIndex>,
     /// The last parked operation of each subject. The earlier operations of the subject that are not parked are done, because it could not
@@ -17,8 +17,8 @@ pub(super) struct Inherited {
     last_parked: BTreeMap<String, OperationIndex>,
 }
 
-impl Inherited {
-    pub(super) fn new(takeover: &Takeover, planted: Planted) -> Self {
+impl InheritedOperations {
+    pub(super) fn new(takeover: &SchedulerTakeover, planted: Planted) -> Self {
         let mut inherited = Self::default();
         inherited.indexes.extend(&takeover.settled);
         plant!(planted, DroppedDelivered, inherited.indexes.clear());

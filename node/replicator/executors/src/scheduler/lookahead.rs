@@ -9,8 +9,8 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::Backlog;
-use super::inherited::Inherited;
+use super::backlog::SchedulerBacklog;
+use super::inherited::InheritedOperations;
 
 /// The most operations that are taken from beyond the window.
 const TAKEN_MAX: usize = 64;
@@ -18,10 +18,10 @@ const TAKEN_MAX: usize = 64;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Lookahead {
+pub(super) struct SchedulerLookahead {
     /// Every operation from the end of the window up to here is taken or done, or its subject is in the backlog.
     searched: OperationIndex,
-    /// [`Backlog::ended_queues`] during that search. It starts over when a subject leaves the backlog, since it has passed over that subject's
+    /// [`SchedulerBacklog::ended_queues`] during that search. It starts over when a subject leaves the backlog, since it has passed over that subject's
     /// operations.
     ended_queues: u64,
     is_reading: bool,
@@ -30,7 +30,7 @@ pub(super) struct Lookahead {
     taken: BTreeSet<OperationIndex>,
 }
 
-impl Lookahead {
+impl SchedulerLookahead {
     /// When the next read can begin.
     pub(super) fn due(&self) -> Option<MonotonicTime> {
         (!self.is_reading && self.taken.len() < TAKEN_MAX).then_some(self.not_before)
@@ -40,14 +40,14 @@ impl Lookahead {
     pub(super) fn begin(
         &mut self,
         end: OperationIndex,
-        backlog: &Backlog,
+        backlog: &SchedulerBacklog,
         planted: Planted,
     ) -> OperationIndex {
         self.is_reading = true;
         self.next(end, backlog, planted)
     }
 
-    fn next(&mut self, end: OperationIndex, backlog: &Backlog, planted: Planted) -> OperationIndex {
+    fn next(&mut self, end: OperationIndex, backlog: &SchedulerBacklog, planted: Planted) -> OperationIndex {
         let has_queue_ended = self.ended_queues != backlog.ended_queues();
         self.ended_queues = backlog.ended_queues();
         plant!(planted, LookaheadOutOfOrder, let has_queue_ended = false);
@@ -64,8 +64,8 @@ impl Lookahead {
         now: MonotonicTime,
         end: OperationIndex,
         operations: Vec<LogOperation>,
-        backlog: &Backlog,
-        inherited: &Inherited,
+        backlog: &SchedulerBacklog,
+        inherited: &InheritedOperations,
         planted: Planted,
     ) -> Option<LogOperation> {
         self.is_reading = false;

@@ -4,7 +4,7 @@ use raftlog_delivery::{AttemptOutcomes, DeliveryFailure};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 
-use super::parking::{Command, CommandId};
+use super::parking::{ExecutorAdminCommand, ExecutorCommandId};
 
 /// Identifies an attempt while it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,24 +12,24 @@ pub struct AttemptId(pub(super) u64);
 
 /// An event that the scheduler handles.
 #[derive(Debug)]
-pub enum Event {
+pub enum SchedulerEvent {
     /// The next committed operations, in log order.
     Committed(Vec<LogOperation>),
-    /// The end of an [`Effect::Attempt`].
-    Answered {
+    /// The end of a [`SchedulerEffect::Attempt`].
+    AttemptFinished {
         /// The attempt.
         id: AttemptId,
         /// Its result.
-        answer: AttemptOutcomes,
+        outcomes: AttemptOutcomes,
         /// From 0 to 1, for the jitter of waits.
         random: f64,
     },
-    /// The answer to [`Effect::Load`], in ascending order: the first of the operations, as far as they could be read.
+    /// The response to [`SchedulerEffect::Load`], in ascending order: the first of the operations, as far as they could be read.
     Loaded(Vec<LogOperation>),
-    /// The answer to [`Effect::LookAhead`]: consecutive committed operations, or none if there are none or they could not be read.
+    /// The response to [`SchedulerEffect::LookAhead`]: consecutive committed operations, or none if there are none or they could not be read.
     LookedAhead(Vec<LogOperation>),
-    /// The answer to [`Effect::Record`].
-    Recorded {
+    /// The response to [`SchedulerEffect::RecordDeadLetter`].
+    DeadLetterRecorded {
         /// The operation.
         index: OperationIndex,
         /// The error is one line for users.
@@ -37,44 +37,44 @@ pub enum Event {
     },
     /// Whether the store takes further parked operations.
     MayPark(bool),
-    /// A request of an administrator. A [`Report`](super::Report) answers it.
-    Command(CommandId, Command),
+    /// A request of an administrator. The response is in a [`SchedulerReport`](super::SchedulerReport).
+    Command(ExecutorCommandId, ExecutorAdminCommand),
     /// The changes of a command that has succeeded are durable, and committed if only the leader's replicator executes.
-    Confirmed(CommandId),
+    Confirmed(ExecutorCommandId),
     /// The process stops: begin no further attempts.
     Stop,
 }
 
 /// An action for the runtime.
 #[derive(Debug)]
-pub enum Effect {
-    /// Call the endpoint. [`Event::Answered`] follows.
+pub enum SchedulerEffect {
+    /// Call the endpoint. [`SchedulerEvent::AttemptFinished`] follows.
     Attempt {
-        /// Returned with the answer.
+        /// Returned with the response.
         id: AttemptId,
         /// In log order, and never empty.
         operations: Vec<LogOperation>,
         /// 1 for the first attempt at these operations.
         number: u64,
     },
-    /// Read these parked operations. [`Event::Loaded`] follows; until then there is no other load.
+    /// Read these parked operations. [`SchedulerEvent::Loaded`] follows; until then there is no other load.
     Load(Vec<OperationIndex>),
-    /// Read some committed operations from this index on. [`Event::LookedAhead`] follows; until then there is no other request.
+    /// Read some committed operations from this index on. [`SchedulerEvent::LookedAhead`] follows; until then there is no other request.
     LookAhead(OperationIndex),
-    /// Write a dead letter. [`Event::Recorded`] follows; until then no attempt begins.
-    Record {
+    /// Write a dead letter. [`SchedulerEvent::DeadLetterRecorded`] follows; until then no attempt begins.
+    RecordDeadLetter {
         /// The operation that is skipped.
         operation: LogOperation,
         /// Its last failure.
-        failure: Failure,
+        failure: OperationFailure,
     },
-    /// Something for the log and the metrics.
-    Notice(Notice),
+    /// An event to log and to count in the metrics.
+    Notice(SchedulerNotice),
 }
 
 /// The last failure of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct OperationFailure {
     /// The operation, or the first operation of a batch.
     pub index: OperationIndex,
     /// Its term.
@@ -87,25 +87,25 @@ pub struct Failure {
 
 /// Events that users should know of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
+pub enum SchedulerNotice {
     /// The first attempt at an operation or a batch has failed.
-    Fails(Failure),
+    Fails(OperationFailure),
     /// A batch is halved.
     Halved,
-    /// An operation is given up, and execution has stopped.
-    Stopped(Failure),
+    /// An operation has failed permanently, and execution has stopped.
+    Stopped(OperationFailure),
     /// An operation is skipped, and its dead letter is on disk.
-    Skipped(Failure),
+    Skipped(OperationFailure),
     /// An operation is parked as soon as there is room, and so are the later operations of its subject.
-    Parks(Failure),
+    Parks(OperationFailure),
 }
 
 /// The state of execution, for users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Status<'a> {
-    /// The failure that holds up execution. Parked operations have none, and neither have failures that are still likely to pass while other
-    /// operations succeed.
-    pub failure: Option<&'a Failure>,
+pub struct SchedulerStatus<'a> {
+    /// The failure that blocks execution. Failures of parked operations do not count, nor do failures that are probably transient while
+    /// other operations succeed.
+    pub failure: Option<&'a OperationFailure>,
     /// Execution has stopped at `failure`.
     pub is_stopped: bool,
     /// Operations wait for room among the parked operations.

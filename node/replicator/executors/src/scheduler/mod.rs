@@ -1,8 +1,8 @@
 //! The pure core of the executors `http` and `exec`: it decides which operations are attempted when, and what becomes of those that fail. No
 //! I/O, no clock, no threads.
 //!
-//! A runtime passes events to [`Scheduler::handle`]. After any number of them, and at [`Scheduler::wake_at`], it carries out
-//! [`Scheduler::effects`] and passes on [`Scheduler::report`]. A scheduler lasts as long as its replicator executes without interruption.
+//! A runtime passes events to [`DeliveryScheduler::handle`]. After any number of them, and at [`DeliveryScheduler::wake_at`], it carries out
+//! [`DeliveryScheduler::effects`] and passes on [`DeliveryScheduler::report`]. A scheduler lasts as long as its replicator executes without interruption.
 //!
 //! | term | meaning |
 //! | --- | --- |
@@ -19,16 +19,15 @@
 //! - The operations of a subject are attempted in log order, and never in two attempts at a time. Operations without a subject count as one
 //!   subject, until they are parked.
 //! - At most `parallel` attempts run at a time. With the default settings, operations are attempted in log order.
-//! - Every operation up to the executed index is executed, parked, dropped or skipped. A stub counts as executed without an attempt.
+//! - Every operation up to the executed index is executed, parked, dropped or skipped. A tombstone counts as executed without an attempt.
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
-//! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed before and after the
-//!   success of another subject.
-//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](Event::Confirmed). A later scheduler may not know of
+//! - An operation is parked only if it has failed permanently, if it follows a parked operation of its subject, or if it has failed before
+//!   and after the success of another subject.
+//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](SchedulerEvent::Confirmed). A later scheduler may not know of
 //!   it, and would then deliver an operation after later ones.
 //!
 //! The work for an operation is logarithmic in the size of the backlog. Commands take linear time.
 
-mod answers;
 mod attempts;
 mod backlog;
 mod commands;
@@ -37,6 +36,7 @@ mod deliveries;
 mod inherited;
 mod lookahead;
 mod messages;
+mod outcomes;
 mod parking;
 mod policy;
 #[cfg(test)]
@@ -49,73 +49,78 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use attempts::History;
-use backlog::Backlog;
-use commands::{Letter, Unconfirmed};
-pub use config::{BatchLimit, Config};
-use deliveries::Deliveries;
-use inherited::Inherited;
-use lookahead::Lookahead;
-pub use messages::{AttemptId, Effect, Event, Failure, Notice, Status};
-pub use parking::{
-    Change, Command, CommandId, PARKED_MAX, ParkedEntry, ParkedState, ParkedStatus, Refused, Report,
-    Selection, Takeover,
+use attempts::AttemptHistory;
+use backlog::SchedulerBacklog;
+use commands::{PendingDeadLetter, UnconfirmedCommand};
+pub use config::{BatchLimit, SchedulerConfig};
+use deliveries::DeliveryTable;
+use inherited::InheritedOperations;
+use lookahead::SchedulerLookahead;
+pub use messages::{
+    AttemptId, OperationFailure, SchedulerEffect, SchedulerEvent, SchedulerNotice, SchedulerStatus,
 };
-pub use policy::{OnFailure, Policy};
-use window::Window;
+pub use parking::{
+    ExecutorAdminCommand, ExecutorCommandId, ExecutorCommandRejection, PARKED_MAX, ParkedEntry,
+    ParkedOperationSelection, ParkedState, ParkedStatus, SchedulerParkingChange, SchedulerReport,
+    SchedulerTakeover,
+};
+pub use policy::{ExecutorRetryPolicy, OnFailure};
+use window::ExecutionWindow;
 
 /// Failed attempts after which the status shows a failure although other operations succeed.
 const SHOWN_AFTER: u64 = 3;
 
 /// See the [module](self).
 #[derive(Debug)]
-pub struct Scheduler {
-    config: Config,
+pub struct DeliveryScheduler {
+    config: SchedulerConfig,
     batch_limit: BatchLimit,
-    window: Window,
-    inherited: Inherited,
-    backlog: Backlog,
-    deliveries: Deliveries,
-    history: History,
-    lookahead: Lookahead,
+    window: ExecutionWindow,
+    inherited: InheritedOperations,
+    backlog: SchedulerBacklog,
+    deliveries: DeliveryTable,
+    history: AttemptHistory,
+    lookahead: SchedulerLookahead,
     /// Skipped operations whose dead letters are not on disk yet. They have left the backlog.
-    letters: BTreeMap<OperationIndex, Letter>,
+    dead_letters: BTreeMap<OperationIndex, PendingDeadLetter>,
     /// Commands whose changes are not durable yet. The replicator's core limits their number.
-    unconfirmed: BTreeMap<CommandId, Unconfirmed>,
+    unconfirmed: BTreeMap<ExecutorCommandId, UnconfirmedCommand>,
     may_park: bool,
     is_stopping: bool,
-    effects: Vec<Effect>,
-    report: Report,
+    effects: Vec<SchedulerEffect>,
+    report: SchedulerReport,
 }
 
-impl Scheduler {
-    /// The first operation of [`Event::Committed`] follows the executed index.
-    pub fn new(config: Config, batch_limit: BatchLimit, takeover: Takeover) -> Self {
+impl DeliveryScheduler {
+    /// The first operation of [`SchedulerEvent::Committed`] follows the executed index.
+    pub fn new(config: SchedulerConfig, batch_limit: BatchLimit, takeover: SchedulerTakeover) -> Self {
         Self {
             config,
             batch_limit,
-            window: Window::default(),
-            inherited: Inherited::new(&takeover, config.planted),
-            backlog: Backlog::new(takeover.parked, config.planted),
-            deliveries: Deliveries::default(),
-            history: History::default(),
-            lookahead: Lookahead::default(),
-            letters: BTreeMap::new(),
+            window: ExecutionWindow::default(),
+            inherited: InheritedOperations::new(&takeover, config.planted),
+            backlog: SchedulerBacklog::new(takeover.parked, config.planted),
+            deliveries: DeliveryTable::default(),
+            history: AttemptHistory::default(),
+            lookahead: SchedulerLookahead::default(),
+            dead_letters: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             may_park: takeover.may_park,
             is_stopping: false,
             effects: Vec::new(),
-            report: Report::default(),
+            report: SchedulerReport::default(),
         }
     }
 
     /// Handles an event.
-    pub fn handle(&mut self, now: MonotonicTime, event: Event) {
+    pub fn handle(&mut self, now: MonotonicTime, event: SchedulerEvent) {
         match event {
-            Event::Committed(operations) => self.window.extend(operations),
-            Event::Answered { id, answer, random } => self.answered(now, id, answer, random),
-            Event::Loaded(operations) => self.loaded(now, &operations),
-            Event::LookedAhead(operations) => {
+            SchedulerEvent::Committed(operations) => self.window.extend(operations),
+            SchedulerEvent::AttemptFinished { id, outcomes, random } => {
+                self.attempt_finished(now, id, outcomes, random)
+            }
+            SchedulerEvent::Loaded(operations) => self.loaded(now, &operations),
+            SchedulerEvent::LookedAhead(operations) => {
                 let end = self.window.end();
                 let planted = self.config.planted;
                 let found =
@@ -125,30 +130,30 @@ impl Scheduler {
                     self.backlog.push(operation);
                 }
             }
-            Event::Recorded { index, result } => self.recorded(index, result),
-            Event::MayPark(may_park) => self.may_park = may_park,
-            Event::Command(id, command) => self.command(id, command),
-            Event::Confirmed(id) => self.confirmed(id),
-            Event::Stop => self.is_stopping = true,
+            SchedulerEvent::DeadLetterRecorded { index, result } => self.recorded(index, result),
+            SchedulerEvent::MayPark(may_park) => self.may_park = may_park,
+            SchedulerEvent::Command(id, command) => self.command(id, command),
+            SchedulerEvent::Confirmed(id) => self.confirmed(id),
+            SchedulerEvent::Stop => self.is_stopping = true,
         }
     }
 
     /// Everything that is to be done now.
-    pub fn effects(&mut self, now: MonotonicTime) -> Vec<Effect> {
+    pub fn effects(&mut self, now: MonotonicTime) -> Vec<SchedulerEffect> {
         self.move_window();
         while self.may_begin() && self.begin_next(now) {}
         if self.lookahead_due().is_some_and(|due| due <= now) {
             let from = self
                 .lookahead
                 .begin(self.window.end(), &self.backlog, self.config.planted);
-            self.effects.push(Effect::LookAhead(from));
+            self.effects.push(SchedulerEffect::LookAhead(from));
         }
         std::mem::take(&mut self.effects)
     }
 
-    /// The progress up to the last call of [`Scheduler::effects`], if there is any.
-    pub fn report(&mut self) -> Option<Report> {
-        Some(std::mem::take(&mut self.report)).filter(|report| *report != Report::default())
+    /// The progress up to the last call of [`DeliveryScheduler::effects`], if there is any.
+    pub fn report(&mut self) -> Option<SchedulerReport> {
+        Some(std::mem::take(&mut self.report)).filter(|report| *report != SchedulerReport::default())
     }
 
     /// When there may be further effects without an event, after those of `now`.
@@ -165,10 +170,10 @@ impl Scheduler {
     }
 
     /// The current state.
-    pub fn status(&self) -> Status<'_> {
+    pub fn status(&self) -> SchedulerStatus<'_> {
         let stop = self.stop();
-        let is_parking_full = self.letters.is_empty() && self.backlog.waits_for_room(self.window.end());
-        Status {
+        let is_parking_full = self.dead_letters.is_empty() && self.backlog.waits_for_room(self.window.end());
+        SchedulerStatus {
             failure: stop.or_else(|| self.shown_failure()),
             is_stopped: stop.is_some(),
             is_parking_full,
@@ -177,18 +182,18 @@ impl Scheduler {
     }
 
     /// The failure at which execution has stopped.
-    fn stop(&self) -> Option<&Failure> {
-        let given_up = self.deliveries.first_given_up();
+    fn stop(&self) -> Option<&OperationFailure> {
+        let given_up = self.deliveries.first_stopped();
         let given_up = given_up.and_then(|id| self.deliveries.get(id).failing.as_ref());
         let unrecorded = || {
-            self.letters
+            self.dead_letters
                 .values()
                 .find_map(|letter| letter.unrecorded.as_ref())
         };
         given_up.map(|failing| &failing.last).or_else(unrecorded)
     }
 
-    fn shown_failure(&self) -> Option<&Failure> {
+    fn shown_failure(&self) -> Option<&OperationFailure> {
         let (_, oldest) = self.deliveries.failing().next()?;
         let (newest, _) = self.deliveries.failing().next_back()?;
         let oldest = self.deliveries.get(oldest);
@@ -204,9 +209,10 @@ impl Scheduler {
     }
 
     fn may_begin(&self) -> bool {
-        let is_stopped = self.deliveries.first_given_up().is_some();
+        let is_stopped = self.deliveries.first_stopped().is_some();
         plant!(self.config.planted, AttemptAfterStop, let is_stopped = false);
-        let is_skipping = !self.letters.is_empty() || self.unconfirmed.values().any(Unconfirmed::skips);
+        let is_skipping =
+            !self.dead_letters.is_empty() || self.unconfirmed.values().any(UnconfirmedCommand::skips);
         !self.is_stopping && !is_stopped && !is_skipping
     }
 
@@ -222,7 +228,7 @@ impl Scheduler {
             self.inherited.passed(self.window.end());
             // A later scheduler takes a parked operation as proof that the earlier operations of its subject are done. So nothing is parked
             // until the dead letters of skipped operations are on disk.
-            if self.may_park && self.letters.is_empty() {
+            if self.may_park && self.dead_letters.is_empty() {
                 self.backlog
                     .park_more(self.window.end(), &self.config, &mut self.report.changes);
             }
@@ -234,7 +240,7 @@ impl Scheduler {
                         return true;
                     }
                 );
-                !self.backlog.is_open(index) && !self.letters.contains_key(&index)
+                !self.backlog.is_open(index) && !self.dead_letters.contains_key(&index)
             };
             match self.window.advance(is_done) {
                 Some(executed) => self.report.executed = Some(executed),

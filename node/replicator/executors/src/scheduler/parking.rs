@@ -14,7 +14,7 @@ pub enum ParkedState {
     Waiting,
     /// It has failed, and waits for its next attempt.
     Retrying,
-    /// It waits for [`Command::Retry`] or [`Command::Drop`].
+    /// It has failed permanently, and waits for [`ExecutorAdminCommand::Retry`] or [`ExecutorAdminCommand::Drop`].
     GivenUp,
 }
 
@@ -36,7 +36,7 @@ pub struct ParkedEntry {
     pub index: OperationIndex,
     /// Empty if it has none.
     pub subject: String,
-    /// See [`Operation::weight`].
+    /// See [`LogOperation::weight`].
     pub weight: usize,
     /// Its last recorded status.
     pub status: ParkedStatus,
@@ -44,7 +44,7 @@ pub struct ParkedEntry {
 
 /// The state that a new scheduler takes over from earlier processes and leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Takeover {
+pub struct SchedulerTakeover {
     /// In ascending order. They may be above the executed index.
     pub parked: Vec<ParkedEntry>,
     /// Operations above the executed index that were dropped or skipped. The scheduler must not attempt them again.
@@ -55,7 +55,7 @@ pub struct Takeover {
 
 /// A change of the set of operations that are done without being executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum SchedulerParkingChange {
     /// The operation is parked.
     Parked {
         /// The whole operation.
@@ -80,10 +80,10 @@ pub enum Change {
 
 /// Parked operations that a command applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Selection {
+pub enum ParkedOperationSelection {
     /// These operations, all of which have to be parked.
     Indexes(Vec<OperationIndex>),
-    /// Those with this subject.
+    /// The parked operations with this subject.
     Subject(String),
     /// All of them.
     All,
@@ -91,24 +91,24 @@ pub enum Selection {
 
 /// A request of an administrator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub enum ExecutorAdminCommand {
     /// Try parked operations again now, in order within each subject.
-    Retry(Selection),
+    Retry(ParkedOperationSelection),
     /// Remove parked operations without executing them.
-    Drop(Selection),
-    /// Continue after execution has stopped, with the operation that was given up.
+    Drop(ParkedOperationSelection),
+    /// Continue after execution has stopped, with the operation that failed permanently.
     Resume,
-    /// Continue without this operation, which fails or was given up.
+    /// Continue without this operation, which is failing or has failed permanently.
     Skip(OperationIndex),
 }
 
-/// Identifies a [`Command`]. The caller chooses it.
+/// Identifies an [`ExecutorAdminCommand`]. The caller chooses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CommandId(pub u64);
+pub struct ExecutorCommandId(pub u64);
 
-/// Why a [`Command`] had no effect.
+/// Why an [`ExecutorAdminCommand`] had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Refused {
+pub enum ExecutorCommandRejection {
     /// The replicator does not execute.
     #[error("this replicator does not execute at the moment: try again")]
     NotExecuting,
@@ -129,15 +129,15 @@ pub enum Refused {
 /// The progress since the last report.
 ///
 /// The receiver makes the changes of all reports durable in their order. It must not let the durable executed index reach `executed`, nor
-/// pass on `answers`, before the changes of this report are durable.
+/// forward `responses`, before the changes of this report are durable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Report {
+pub struct SchedulerReport {
     /// They may concern operations above `executed`.
-    pub changes: Vec<Change>,
+    pub changes: Vec<SchedulerParkingChange>,
     /// Every operation up to here is executed, parked, dropped or skipped. Absent if it has not moved.
     pub executed: Option<OperationIndex>,
     /// The operations that attempts have executed, in any order, with their results. Parked operations are in `changes` instead.
     pub results: Vec<(OperationIndex, Option<Bytes>)>,
     /// The number of operations that each command has applied to.
-    pub answers: Vec<(CommandId, Result<u64, Refused>)>,
+    pub responses: Vec<(ExecutorCommandId, Result<u64, ExecutorCommandRejection>)>,
 }

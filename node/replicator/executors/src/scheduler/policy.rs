@@ -8,14 +8,14 @@ use raftlog_time::{ExponentialBackoff, jitter};
 
 /// How failed operations are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub struct ExecutorRetryPolicy {
     /// The first wait, approximately. Each further wait is twice as long.
     pub wait_first: Duration,
     /// The longest wait, unless the endpoint asks for a longer wait.
     pub wait_longest: Duration,
-    /// Failed attempts after which an operation is given up; absent: no limit.
+    /// Failed attempts after which an operation fails permanently; absent: no limit.
     pub attempts_max: Option<u64>,
-    /// The reaction to an operation that is given up.
+    /// The reaction to an operation that fails permanently.
     pub on_failure: OnFailure,
 }
 
@@ -33,20 +33,26 @@ pub enum OnFailure {
 
 /// The next step after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum DeliveryRetryDecision {
     RetryIn(Duration),
-    GiveUp(OnFailure),
+    FailPermanently(OnFailure),
 }
 
-impl Policy {
-    /// `attempts` have failed. Only `counted` of them count towards the limit, see [`Kind::is_counted`].
+impl ExecutorRetryPolicy {
+    /// `attempts` have failed. Only `counted` of them count towards the limit, see [`DeliveryFailureKind::is_counted`].
     /// `random` is in 0.0..1.0.
-    pub(super) fn after(&self, kind: DeliveryFailureKind, attempts: u64, counted: u64, random: f64) -> Next {
+    pub(super) fn after(
+        &self,
+        kind: DeliveryFailureKind,
+        attempts: u64,
+        counted: u64,
+        random: f64,
+    ) -> DeliveryRetryDecision {
         let is_last = kind.is_counted() && self.attempts_max.is_some_and(|max| counted >= max);
         if kind == DeliveryFailureKind::Permanent || is_last {
-            return Next::GiveUp(self.on_failure);
+            return DeliveryRetryDecision::FailPermanently(self.on_failure);
         }
-        Next::RetryIn(self.wait(attempts, random).max(kind.retry_after()))
+        DeliveryRetryDecision::RetryIn(self.wait(attempts, random).max(kind.retry_after()))
     }
 
     fn wait(&self, attempts: u64, random: f64) -> Duration {
@@ -65,8 +71,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn policy(attempts_max: Option<u64>, on_failure: OnFailure) -> Policy {
-        Policy {
+    fn policy(attempts_max: Option<u64>, on_failure: OnFailure) -> ExecutorRetryPolicy {
+        ExecutorRetryPolicy {
             wait_first: 100 * MS,
             wait_longest: 1000 * MS,
             attempts_max,
@@ -89,7 +95,11 @@ mod tests {
             (u64::MAX, 1.0, 1000),
         ] {
             let next = policy.after(DeliveryFailureKind::NoResponse, attempts, attempts, random);
-            assert_eq!(next, Next::RetryIn(expected * MS), "{attempts} {random}");
+            assert_eq!(
+                next,
+                DeliveryRetryDecision::RetryIn(expected * MS),
+                "{attempts} {random}"
+            );
         }
     }
 
@@ -103,7 +113,7 @@ mod tests {
             (Duration::MAX, RETRY_AFTER_MAX),
         ] {
             let next = policy.after(DeliveryFailureKind::Transient(retry_after), 1, 1, 1.0);
-            assert_eq!(next, Next::RetryIn(expected), "{retry_after:?}");
+            assert_eq!(next, DeliveryRetryDecision::RetryIn(expected), "{retry_after:?}");
         }
     }
 
@@ -124,7 +134,7 @@ mod tests {
                 (Some(1), later, 1, true),
             ] {
                 let next = policy(attempts_max, on_failure).after(kind, u64::MAX, attempts, 0.0);
-                let found = next == Next::GiveUp(on_failure);
+                let found = next == DeliveryRetryDecision::FailPermanently(on_failure);
                 assert_eq!(found, gives_up, "{attempts_max:?} {kind:?} {attempts}: {next:?}");
             }
         }

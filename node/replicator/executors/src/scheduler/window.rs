@@ -6,11 +6,11 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
-use super::config::Config;
+use super::config::SchedulerConfig;
 
 /// Admits operations as far as execution may run ahead, and moves the executed index.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct ExecutionWindow {
     /// The admitted operations after the executed index, done or not, with their weights.
     admitted: VecDeque<(OperationIndex, usize)>,
     /// The sum of those weights.
@@ -21,13 +21,13 @@ pub(super) struct Window {
     outside: VecDeque<LogOperation>,
 }
 
-impl Window {
+impl ExecutionWindow {
     pub(super) fn extend(&mut self, operations: Vec<LogOperation>) {
         self.outside.extend(operations);
     }
 
     /// The next operation, if it fits.
-    pub(super) fn admit(&mut self, config: &Config) -> Option<LogOperation> {
+    pub(super) fn admit(&mut self, config: &SchedulerConfig) -> Option<LogOperation> {
         let weight = self.outside.front()?.weight();
         let fits = self.admitted.len() < config.window && self.bytes + weight <= config.window_bytes;
         plant!(config.planted, WindowIgnored, let fits = true);
@@ -61,7 +61,7 @@ impl Window {
     }
 
     /// Whether operations wait outside because this operation is not done.
-    pub(super) fn is_held_back_by(&self, index: OperationIndex) -> bool {
+    pub(super) fn is_blocked_by(&self, index: OperationIndex) -> bool {
         self.is_full() && self.admitted.front().is_some_and(|(first, _)| *first == index)
     }
 }

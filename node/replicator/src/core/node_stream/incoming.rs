@@ -13,7 +13,7 @@
 
 use anyhow::{anyhow, bail};
 use bytes::{Buf as _, Bytes};
-use raftlog_executors::{ExecutorKind, Order, Restore, STATE_HEADER_BYTES};
+use raftlog_executors::{ExecutorKind, ExecutorRequest, STATE_HEADER_BYTES, SnapshotToRestore};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
@@ -153,7 +153,9 @@ impl IncomingSnapshot {
             IncomingSnapshotTarget::Executor { unconfirmed, .. } => {
                 *unconfirmed += data.len();
                 if !data.is_empty() {
-                    effects.push(ReplicatorCoreEffect::Executor(Order::RestoreChunk(data)));
+                    effects.push(ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreChunk(
+                        data,
+                    )));
                 }
             }
             IncomingSnapshotTarget::Undecided | IncomingSnapshotTarget::Skipped => self.complete = is_whole,
@@ -177,12 +179,14 @@ impl IncomingSnapshot {
             restore,
             unconfirmed: 0,
         };
-        effects.push(ReplicatorCoreEffect::Executor(Order::RestoreBegin(Restore {
-            id: restore,
-            position: self.position,
-            cluster,
-            bytes: self.state_bytes(),
-        })));
+        effects.push(ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreBegin(
+            SnapshotToRestore {
+                id: restore,
+                position: self.position,
+                cluster,
+                bytes: self.state_bytes(),
+            },
+        )));
     }
 
     /// The executor has confirmed a part of the state.

@@ -7,7 +7,7 @@ mod incoming;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_application::replicated_state::Parent;
-use raftlog_executors::{Order, SnapshotState};
+use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
 use raftlog_history::Log;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
 use raftlog_replicate_log::{
@@ -133,7 +133,7 @@ impl NodeLink {
         let restore = unfinished.and_then(|incoming| incoming.restore());
         effects.extend(
             restore
-                .map(Order::RestoreAbort)
+                .map(ExecutorRequest::RestoreAbort)
                 .map(ReplicatorCoreEffect::Executor),
         );
     }
@@ -223,7 +223,7 @@ impl NodeLink {
     pub(super) fn serve_snapshot_request(
         &mut self,
         effects: &mut Vec<ReplicatorCoreEffect>,
-        take: impl FnOnce(&mut Vec<ReplicatorCoreEffect>) -> Option<(OperationPosition, SnapshotState)>,
+        take: impl FnOnce(&mut Vec<ReplicatorCoreEffect>) -> Option<(OperationPosition, ExecutorSnapshotState)>,
     ) {
         if let Some(stream) = &mut self.stream
             && stream.agreed.is_some()

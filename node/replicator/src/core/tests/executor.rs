@@ -1,7 +1,9 @@
 //! Executors with their own state.
 
 use bytes::Bytes;
-use raftlog_executors::{ExecutionConfig, ExecutorEvent, ExecutorKind, Order, Restore, SnapshotState};
+use raftlog_executors::{
+    ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorRequest, ExecutorSnapshotState, SnapshotToRestore,
+};
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
@@ -91,14 +93,18 @@ fn compacted() -> (ReplicatorFixture, ReplicatorStreamId, Vec<LogOperation>) {
 
 fn restores(fixture: &mut ReplicatorFixture) -> Vec<String> {
     let told = |effect| match effect {
-        ReplicatorCoreEffect::Executor(Order::RestoreBegin(Restore {
+        ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreBegin(SnapshotToRestore {
             id: restore,
             position,
             bytes,
             ..
         })) => Some(format!("begin {restore}: {bytes} at {}", position.index)),
-        ReplicatorCoreEffect::Executor(Order::RestoreChunk(data)) => Some(format!("chunk of {}", data.len())),
-        ReplicatorCoreEffect::Executor(Order::RestoreAbort(restore)) => Some(format!("abort {restore}")),
+        ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreChunk(data)) => {
+            Some(format!("chunk of {}", data.len()))
+        }
+        ReplicatorCoreEffect::Executor(ExecutorRequest::RestoreAbort(restore)) => {
+            Some(format!("abort {restore}"))
+        }
         _ => None,
     };
     fixture
@@ -280,9 +286,12 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
         let expected: &[u64] = if is_taken { &[4, 5] } else { &[] };
         assert_eq!(fixture.executed_indexes, expected, "{state_of} {parent:?}");
         let others = fixture.take_other_effects();
-        let rejection = others
-            .iter()
-            .find(|effect| matches!(effect, ReplicatorCoreEffect::Executor(Order::RefuseExecutor(_))));
+        let rejection = others.iter().find(|effect| {
+            matches!(
+                effect,
+                ReplicatorCoreEffect::Executor(ExecutorRequest::RefuseExecutor(_))
+            )
+        });
         assert_eq!(rejection.is_none(), is_taken, "{rejection:?}");
     }
 }
@@ -315,7 +324,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
         fixture
             .take_other_effects()
             .iter()
-            .any(|effect| matches!(effect, ReplicatorCoreEffect::Executor(Order::Reattach)))
+            .any(|effect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::Reattach)))
     );
     assert_eq!(
         fixture.executed_indexes,
@@ -636,7 +645,7 @@ fn copy_has_the_position_at_which_it_began() {
         let others = fixture.take_other_effects();
         others
             .iter()
-            .filter(|effect| matches!(effect, ReplicatorCoreEffect::Executor(Order::CopyState)))
+            .filter(|effect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::CopyState)))
             .count()
     };
     assert_eq!(asked(&mut fixture), 1);
@@ -658,7 +667,7 @@ fn copy_has_the_position_at_which_it_began() {
     let expected = OutgoingExecutorSnapshot {
         id: 7,
         position: ours[4].position(),
-        state: SnapshotState::Copied {
+        state: ExecutorSnapshotState::Copied {
             header: [1, 4],
             bytes: 102,
         },
@@ -778,7 +787,7 @@ fn wanted_outputs_are_fetched_once_they_exist_and_again_after_a_reconnection() {
             .take_other_effects()
             .into_iter()
             .filter_map(|effect| match effect {
-                ReplicatorCoreEffect::Executor(Order::FetchOutputs { after }) => {
+                ReplicatorCoreEffect::Executor(ExecutorRequest::FetchOutputs { after }) => {
                     Some(format!("fetch {after}"))
                 }
                 ReplicatorCoreEffect::Outputs(_, outputs) => Some(format!("send {}", outputs.after)),

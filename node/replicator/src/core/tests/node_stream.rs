@@ -1,6 +1,6 @@
 //! Messages of a node and their effects.
 
-use raftlog_executors::Order;
+use raftlog_executors::ExecutorRequest;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 
@@ -508,7 +508,7 @@ fn log_lines_are_in_order() {
             ReplicatorCoreEffect::Trace(ReplicatorTraceLine::Committed { commit, total }) => {
                 Some(format!("commit {commit} of {total}"))
             }
-            ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                 Some(format!("execute {}", run.operations[0].index))
             }
             _ => None,

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_executors::scheduler::{
-    Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection,
+    ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, ParkedState, ParkedStatus,
+    SchedulerParkingChange, SchedulerReport,
 };
 use raftlog_executors::{
-    ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind, Obstacle, Order, SnapshotState,
+    ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind, ExecutorRequest, ExecutorSnapshotState,
+    ParkingObstacle,
 };
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -47,15 +49,17 @@ fn fed(config: ReplicatorCoreConfig, operations: &[LogOperation]) -> (Replicator
     (fixture, stream)
 }
 
-fn report(fixture: &mut ReplicatorFixture, changes: impl IntoIterator<Item = Change>) {
-    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(Report {
-        changes: changes.into_iter().collect(),
-        ..Report::default()
-    })));
+fn report(fixture: &mut ReplicatorFixture, changes: impl IntoIterator<Item = SchedulerParkingChange>) {
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(
+        SchedulerReport {
+            changes: changes.into_iter().collect(),
+            ..SchedulerReport::default()
+        },
+    )));
 }
 
-fn parked(operation: &LogOperation) -> Change {
-    Change::Parked {
+fn parked(operation: &LogOperation) -> SchedulerParkingChange {
+    SchedulerParkingChange::Parked {
         operation: operation.clone(),
         status: ParkedStatus::default(),
     }
@@ -66,7 +70,7 @@ fn copies(fixture: &mut ReplicatorFixture) -> Vec<LogOperation> {
     let listed = fixture
         .core
         .parking()
-        .parked(&Selection::All, OperationIndex(0), usize::MAX);
+        .parked(&ParkedOperationSelection::All, OperationIndex(0), usize::MAX);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(
         listed.iter().map(|listed| listed.entry.index).collect(),
     )));
@@ -75,7 +79,7 @@ fn copies(fixture: &mut ReplicatorFixture) -> Vec<LogOperation> {
         .take_other_effects()
         .into_iter()
         .find_map(|effect| match effect {
-            ReplicatorCoreEffect::Executor(Order::Loaded(operations)) => Some(operations),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::Loaded(operations)) => Some(operations),
             _ => None,
         });
     loaded.expect("the load is answered")
@@ -137,7 +141,7 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
             // This makes it rewrite the file.
             report(
                 &mut fixture,
-                (2..12).map(|index| Change::Executed(OperationIndex(index))),
+                (2..12).map(|index| SchedulerParkingChange::Executed(OperationIndex(index))),
             );
             std::mem::replace(&mut has_released, true)
         });
@@ -163,7 +167,7 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
 fn the_counts_do_not_wait_for_the_save() {
     let operations = log(&[1; 4]);
     let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
-    let becomes = |index, state| Change::Status {
+    let becomes = |index, state| SchedulerParkingChange::Status {
         index: OperationIndex(index),
         status: ParkedStatus {
             state,
@@ -178,9 +182,9 @@ fn the_counts_do_not_wait_for_the_save() {
         (becomes(2, ParkedState::GivenUp), (2, 2, 1)),
         (becomes(2, ParkedState::Retrying), (2, 1, 1)),
         (becomes(3, ParkedState::GivenUp), (2, 1, 1)),
-        (Change::Skipped(OperationIndex(4)), (2, 1, 1)),
-        (Change::Executed(OperationIndex(1)), (1, 0, 2)),
-        (Change::Executed(OperationIndex(2)), (0, 0, 0)),
+        (SchedulerParkingChange::Skipped(OperationIndex(4)), (2, 1, 1)),
+        (SchedulerParkingChange::Executed(OperationIndex(1)), (1, 0, 2)),
+        (SchedulerParkingChange::Executed(OperationIndex(2)), (0, 0, 0)),
     ] {
         report(&mut fixture, [change]);
         let (counts, _) = fixture.core.parking().status();
@@ -196,26 +200,28 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
     let (mut fixture, _) = fed(config(ExecuteOn::EveryNode), &operations);
     while fixture.disk_step() || fixture.wake_step() {}
     fixture.disk.limit_to(fixture.disk.used_bytes());
-    let id = CommandId(7);
+    let id = ExecutorCommandId(7);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
         id,
-        Command::Retry(Selection::All),
+        ExecutorAdminCommand::Retry(ParkedOperationSelection::All),
     )));
-    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(Report {
-        changes: vec![parked(&operations[0])],
-        answers: vec![(id, Ok(1))],
-        ..Report::default()
-    })));
+    fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Report(
+        SchedulerReport {
+            changes: vec![parked(&operations[0])],
+            responses: vec![(id, Ok(1))],
+            ..SchedulerReport::default()
+        },
+    )));
     fixture.execute_step();
     for _ in 0..3 {
         fixture.wake_step();
         while fixture.disk_step() {}
     }
     assert_eq!(fixture.progress.durable_executed_index, OperationIndex(0));
-    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::DiskFull));
+    assert_eq!(fixture.core.parking().status().1, Some(ParkingObstacle::DiskFull));
     assert!(matches!(
         fixture.take_other_effects().last(),
-        Some(ReplicatorCoreEffect::Executor(Order::MayPark(false)))
+        Some(ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(false)))
     ));
     fixture.disk.limit_to(64 << 20);
     fixture.settle();
@@ -223,8 +229,8 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
     assert!(matches!(
         fixture.take_other_effects()[..],
         [
-            ReplicatorCoreEffect::Executor(Order::MayPark(true)),
-            ReplicatorCoreEffect::Executor(Order::Answer(CommandId(7), Ok(1)))
+            ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(true)),
+            ReplicatorCoreEffect::Executor(ExecutorRequest::CommandResult(ExecutorCommandId(7), Ok(1)))
         ]
     ));
 }
@@ -266,7 +272,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     let Some(ReplicatorCoreEffect::Snapshot(_, snapshot)) = follower.take_other_effects().pop() else {
         panic!("there is a snapshot");
     };
-    let SnapshotState::Parked { head, file, .. } = snapshot.state else {
+    let ExecutorSnapshotState::Parked { head, file, .. } = snapshot.state else {
         panic!("it has parked operations");
     };
     let state = Bytes::from([&head[..], follower.disk.content(file).unwrap()].concat());
@@ -321,9 +327,12 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
     let (mut fixture, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
     mark(&mut fixture, stream, (Some(1), 1), None);
     fixture.settle();
-    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
+    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(fixture.take_other_effects().iter().any(rejects));
-    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FeatureLevel));
+    assert_eq!(
+        fixture.core.parking().status().1,
+        Some(ParkingObstacle::FeatureLevel)
+    );
     assert_eq!(
         [1, 2].map(|index| fixture.core.parking().cause(OperationIndex(index))),
         [Some(NotExecutedReason::Unknown), None]
@@ -332,7 +341,7 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
     mark(&mut fixture, stream, (Some(1), 3), Some(&[]));
     assert!(matches!(
         fixture.take_other_effects()[..],
-        [ReplicatorCoreEffect::Executor(Order::MayPark(true))]
+        [ReplicatorCoreEffect::Executor(ExecutorRequest::MayPark(true))]
     ));
 }
 
@@ -349,9 +358,12 @@ fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     fixture.feed(stream, &old[1..], 2);
     mark(&mut fixture, stream, (Some(2), 1), None);
     fixture.settle();
-    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
+    let rejects = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(fixture.take_other_effects().iter().any(rejects));
-    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FeatureLevel));
+    assert_eq!(
+        fixture.core.parking().status().1,
+        Some(ParkingObstacle::FeatureLevel)
+    );
 }
 
 #[test]
@@ -370,7 +382,10 @@ fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
         (fixture.progress.leading_term, fixture.executed_indexes.len()),
         (None, 0)
     );
-    assert_eq!(fixture.core.parking().status().1, Some(Obstacle::FlagMissing));
+    assert_eq!(
+        fixture.core.parking().status().1,
+        Some(ParkingObstacle::FlagMissing)
+    );
     assert!(copy_bytes(&fixture) > 0);
 }
 
@@ -381,16 +396,16 @@ fn a_load_is_answered_although_its_operation_is_dropped_before_it_has_a_copy() {
     // A save of the first operation keeps the store busy.
     report(&mut fixture, [parked(&operations[0])]);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::Command(
-        CommandId(1),
-        Command::Retry(Selection::All),
+        ExecutorCommandId(1),
+        ExecutorAdminCommand::Retry(ParkedOperationSelection::All),
     )));
     report(&mut fixture, [parked(&operations[1])]);
     fixture.handle(ReplicatorCoreEvent::Executor(ExecutorEvent::LoadParked(vec![
         OperationIndex(2),
     ])));
-    report(&mut fixture, [Change::Dropped(OperationIndex(2))]);
+    report(&mut fixture, [SchedulerParkingChange::Dropped(OperationIndex(2))]);
     fixture.settle();
-    let is_response = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(Order::Loaded(operations)) if operations.is_empty());
+    let is_response = |effect: &ReplicatorCoreEffect| matches!(effect, ReplicatorCoreEffect::Executor(ExecutorRequest::Loaded(operations)) if operations.is_empty());
     assert!(fixture.take_other_effects().iter().any(is_response));
 }
 
@@ -410,7 +425,10 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
         let (mut fixture, _) = fed(config.clone(), &log(&[1; 2]));
         report(
             &mut fixture,
-            skips.into_iter().map(OperationIndex).map(Change::Skipped),
+            skips
+                .into_iter()
+                .map(OperationIndex)
+                .map(SchedulerParkingChange::Skipped),
         );
         fixture.settle();
         assert_eq!(fixture.core.parking().cause(OperationIndex(2)), None);
@@ -469,7 +487,7 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
         let listed = fixture
             .core
             .parking()
-            .parked(&Selection::All, OperationIndex(0), 9)
+            .parked(&ParkedOperationSelection::All, OperationIndex(0), 9)
             .len();
         let counted = fixture.core.parking().status().0.operations;
         (
@@ -479,7 +497,13 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
             fixture.core.parking().cause(skipped),
         )
     };
-    report(&mut fixture, [Change::Dropped(dropped), Change::Skipped(skipped)]);
+    report(
+        &mut fixture,
+        [
+            SchedulerParkingChange::Dropped(dropped),
+            SchedulerParkingChange::Skipped(skipped),
+        ],
+    );
     fixture.settle();
     assert_eq!(
         shown(&fixture),
@@ -511,7 +535,7 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
         )
     );
     assert!(
-        matches!(&fixture.take_other_effects()[..], [ReplicatorCoreEffect::Executor(Order::Decided(decided))] if decided.len() == 2)
+        matches!(&fixture.take_other_effects()[..], [ReplicatorCoreEffect::Executor(ExecutorRequest::Decided(decided))] if decided.len() == 2)
     );
 }
 
@@ -541,7 +565,7 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
         let status = fixture
             .core
             .parking()
-            .parked(&Selection::All, OperationIndex(0), 1)
+            .parked(&ParkedOperationSelection::All, OperationIndex(0), 1)
             .remove(0)
             .entry
             .status;
@@ -554,7 +578,7 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
             error: error.to_owned(),
         };
         let index = OperationIndex(1);
-        report(&mut fixture, [Change::Status { index, status }]);
+        report(&mut fixture, [SchedulerParkingChange::Status { index, status }]);
         fixture.settle();
         fixture.restart_after_power_failure();
         assert_eq!(failure(&fixture), (attempts, error.to_owned()));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::running_hash;
-use raftlog_executors::{ExecutorEvent, Order};
+use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_replicate_log::PROTOCOL_VERSION;
@@ -182,7 +182,7 @@ impl ReplicatorFixture {
         for effect in self.core.effects() {
             match effect {
                 ReplicatorCoreEffect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                ReplicatorCoreEffect::Executor(Order::Execute(run)) => {
+                ReplicatorCoreEffect::Executor(ExecutorRequest::Execute(run)) => {
                     assert!(!run.operations.is_empty());
                     assert!(
                         !self.revoked,
@@ -192,11 +192,11 @@ impl ReplicatorFixture {
                     self.given = run.operations.last().unwrap().index.0;
                     self.runs.push_back(run.operations);
                 }
-                ReplicatorCoreEffect::Executor(Order::CopyState) => {
+                ReplicatorCoreEffect::Executor(ExecutorRequest::CopyState) => {
                     self.given_at_copy = Some(self.given);
                     self.other_effects.push(effect);
                 }
-                ReplicatorCoreEffect::Executor(Order::Revoke) => {
+                ReplicatorCoreEffect::Executor(ExecutorRequest::Revoke) => {
                     assert!(
                         !self.revoked && !self.runs.is_empty(),
                         "there is something to take back"

@@ -1,7 +1,7 @@
 //! Snapshots that are sent to the node or restored, and compaction.
 
 use bytes::Bytes;
-use raftlog_executors::SnapshotState;
+use raftlog_executors::ExecutorSnapshotState;
 use raftlog_history::{FetchError, LogConfig, LogNotice};
 use raftlog_raft::ids::{OperationIndex, Term};
 
@@ -157,7 +157,7 @@ fn snapshots_contain_durably_executed_operations() {
     let expected = OutgoingExecutorSnapshot {
         id: 4,
         position: ours[1].position(),
-        state: SnapshotState::Whole(Bytes::from_static(STATE)),
+        state: ExecutorSnapshotState::Whole(Bytes::from_static(STATE)),
     };
     assert_eq!(
         snapshots(&mut fixture),

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use raftlog_executors::{Core as _, Executor, Query};
+use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecutorQuery};
 use raftlog_history::{Fork, LogNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -70,7 +70,7 @@ pub(super) struct ReplicatorDriver {
     inbox: ReplicatorInbox,
     disk: DiskChannels,
 
-    executor: Executor,
+    executor: ExecutorRuntime,
     consumers: consumers::ConsumerControlLink,
     /// The task that sends a snapshot to the node.
     snapshot_task: Option<AbortHandle>,
@@ -103,7 +103,7 @@ impl ReplicatorDriver {
         core: ReplicatorCore,
         inbox: ReplicatorInbox,
         disk: DiskChannels,
-        executor: Executor,
+        executor: ExecutorRuntime,
         consumers: consumers::ConsumerControlLink,
         background: ChunkBackgroundTasks,
         trace_logs: ReplicatorTraceLogs,
@@ -159,7 +159,7 @@ impl ReplicatorDriver {
                     let bytes = self.disk.space.borrow_and_update().free_bytes;
                     self.core.handle(ReplicatorCoreEvent::FreeSpace { bytes });
                 }
-                () = self.executor.follow(&mut self.core, stopping) => {}
+                () = self.executor.forward_next(&mut self.core, stopping) => {}
                 Some(request) = self.inbox.requests.recv() => self.handle_request(request),
                 Some(message) = self.inbox.feed.recv(), if self.core.accepts_feed() => self.handle_node_message(message),
                 () = &mut self.wake, if self.wake_set => {
@@ -237,7 +237,7 @@ impl ReplicatorDriver {
             .streams
             .iter_mut()
             .map(|(stream, to_node)| (*stream, &mut to_node.wanted_results));
-        for (stream, results) in self.executor.answers(wanted, &self.core) {
+        for (stream, results) in self.executor.responses(wanted, &self.core) {
             let message = FromReplicator::Results(results).encode();
             if let Some(to_node) = self.streams.get(&stream)
                 && to_node.results.try_send(Ok(message)).is_err()
@@ -371,7 +371,7 @@ impl ReplicatorDriver {
                 }
             }
             (message @ ToReplicator::Leading(_), Some(to_node)) => {
-                to_node.wanted_results.take_up_postponed();
+                to_node.wanted_results.resume_postponed();
                 self.core
                     .handle(ReplicatorCoreEvent::Received { stream, message });
             }
@@ -468,7 +468,7 @@ impl ReplicatorDriver {
                 }
             }
             ReplicatorCoreEffect::Executor(order) => {
-                if let Err(error) = self.executor.carry_out(order, &self.core) {
+                if let Err(error) = self.executor.handle_request(order, &self.core) {
                     self.end = Some(Err(error));
                 }
             }
@@ -561,7 +561,7 @@ impl ReplicatorDriver {
         let Ok(slot) = to_node.query_responses.clone().try_reserve_owned() else {
             return self.reject(stream, "too many queries are pending");
         };
-        self.executor.ask(Query {
+        self.executor.query(PendingExecutorQuery {
             id,
             executed,
             text,

@@ -17,10 +17,10 @@ pub(super) fn log(notice: &ReplicatorNotice) {
             | LogNotice::Restored { index, .. }
             | LogNotice::Compacted { first: index, .. },
         )
-        | ReplicatorNotice::Execution(ExecutionNotice::ExecutorGoesOn { after: index, .. }) => {
+        | ReplicatorNotice::Execution(ExecutionNotice::ExecutorResumes { after: index, .. }) => {
             info!(index = index.0, "{notice}");
         }
-        ReplicatorNotice::Execution(ExecutionNotice::ExecutesForAll { term, after, .. }) => {
+        ReplicatorNotice::Execution(ExecutionNotice::ExecutesAsLeader { term, after, .. }) => {
             info!(term = term.0, index = after.0, "{notice}");
         }
         ReplicatorNotice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => {

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use bytes::Bytes;
-use raftlog_executors::{SnapshotState, Spool};
+use raftlog_executors::{ExecutorSnapshotState, SnapshotSpoolFile};
 use raftlog_proto::v1::ReplicateLogResponse;
 use raftlog_replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
 use tokio::sync::mpsc;
@@ -22,24 +22,26 @@ type SnapshotChunkSender = mpsc::Sender<Result<ReplicateLogResponse, tonic::Stat
 /// longer exists.
 pub(in crate::runtime) fn send(
     snapshot: OutgoingExecutorSnapshot,
-    spool: Option<Spool>,
+    spool: Option<SnapshotSpoolFile>,
     directory: &Path,
     chunks: SnapshotChunkSender,
 ) -> Option<AbortHandle> {
     let OutgoingExecutorSnapshot { id, position, state } = snapshot;
     let (head, spool) = match (state, spool) {
-        (SnapshotState::Whole(state), _) => (state, None),
-        (SnapshotState::Copied { header, .. }, Some(spool)) => (Bytes::copy_from_slice(&header), Some(spool)),
-        (SnapshotState::Parked { head, file, bytes }, _) => {
+        (ExecutorSnapshotState::Whole(state), _) => (state, None),
+        (ExecutorSnapshotState::Copied { header, .. }, Some(spool)) => {
+            (Bytes::copy_from_slice(&header), Some(spool))
+        }
+        (ExecutorSnapshotState::Parked { head, file, bytes }, _) => {
             let opened = File::open(directory.join(file.to_string()));
             let file = opened
                 .inspect_err(
                     |error| warn!(%error, "cannot read the parked operations for a snapshot: {error}"),
                 )
                 .ok()?;
-            (head, Some(Spool { file, bytes }))
+            (head, Some(SnapshotSpoolFile { file, bytes }))
         }
-        (SnapshotState::Copied { .. }, None) => return None,
+        (ExecutorSnapshotState::Copied { .. }, None) => return None,
     };
     let sending = tokio::spawn(async move {
         // This fails only if the stream has ended.
@@ -53,7 +55,7 @@ async fn send_all(
     id: u64,
     position: OperationPosition,
     head: Bytes,
-    spool: Option<Spool>,
+    spool: Option<SnapshotSpoolFile>,
     chunks: &SnapshotChunkSender,
 ) -> Result<(), ()> {
     let mut offset = head.len() as u64;
@@ -86,7 +88,7 @@ async fn send_all(
 }
 
 /// Reads the next chunk of a copy.
-async fn read(mut spool: Spool, bytes: u64) -> Result<(Bytes, Spool), ()> {
+async fn read(mut spool: SnapshotSpoolFile, bytes: u64) -> Result<(Bytes, SnapshotSpoolFile), ()> {
     let reading = spawn_blocking(move || {
         let mut chunk = Vec::new();
         let read = (&mut spool.file).take(bytes).read_to_end(&mut chunk);

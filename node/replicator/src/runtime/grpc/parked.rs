@@ -1,7 +1,9 @@
 //! `ListOwnParked` and `ControlOwnExecution`: checks the requests, and passes them to the core.
 
-use raftlog_executors::scheduler::{Command, ParkedState, Refused, Selection};
-use raftlog_executors::{CommandError, Listed};
+use raftlog_executors::scheduler::{
+    ExecutorAdminCommand, ExecutorCommandRejection, ParkedOperationSelection, ParkedState,
+};
+use raftlog_executors::{ExecutorCommandError, ListedParkedOperation};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::v1::control_execution_request::Command as Requested;
 use raftlog_proto::{reason, v1};
@@ -27,7 +29,9 @@ pub(super) async fn list(
     };
     let (response, answered) = oneshot::channel();
     let list = ReplicatorCoreRequest::ListParked {
-        selection: request.selection.map_or(Ok(Selection::All), selection)?,
+        selection: request
+            .selection
+            .map_or(Ok(ParkedOperationSelection::All), selection)?,
         after: OperationIndex(request.after_index),
         limit: limit + 1,
         response,
@@ -64,10 +68,10 @@ pub(super) async fn control(
     handle: &ReplicatorCoreHandle,
 ) -> Result<v1::ControlExecutionResponse, Status> {
     let command = match request.command {
-        Some(Requested::Retry(selected)) => Command::Retry(selection(selected)?),
-        Some(Requested::Drop(selected)) => Command::Drop(selection(selected)?),
-        Some(Requested::Resume(true)) => Command::Resume,
-        Some(Requested::Skip(index @ 1..)) => Command::Skip(OperationIndex(index)),
+        Some(Requested::Retry(selected)) => ExecutorAdminCommand::Retry(selection(selected)?),
+        Some(Requested::Drop(selected)) => ExecutorAdminCommand::Drop(selection(selected)?),
+        Some(Requested::Resume(true)) => ExecutorAdminCommand::Resume,
+        Some(Requested::Skip(index @ 1..)) => ExecutorAdminCommand::Skip(OperationIndex(index)),
         _ => {
             return Err(wire::invalid(
                 "give one command: retry, drop, resume, or skip with an index",
@@ -105,16 +109,16 @@ async fn confirm_leader(handle: &ReplicatorCoreHandle) -> Result<(), Status> {
     }
 }
 
-fn selection(selection: v1::ParkedSelection) -> Result<Selection, Status> {
+fn selection(selection: v1::ParkedSelection) -> Result<ParkedOperationSelection, Status> {
     let v1::ParkedSelection {
         indexes,
         subject,
         all,
     } = selection;
     match (indexes.len(), subject, all) {
-        (0, None, true) => Ok(Selection::All),
-        (0, Some(subject), false) => Ok(Selection::Subject(subject)),
-        (1..=INDEXES_MAX, None, false) => Ok(Selection::Indexes(
+        (0, None, true) => Ok(ParkedOperationSelection::All),
+        (0, Some(subject), false) => Ok(ParkedOperationSelection::Subject(subject)),
+        (1..=INDEXES_MAX, None, false) => Ok(ParkedOperationSelection::Indexes(
             indexes.into_iter().map(OperationIndex).collect(),
         )),
         _ => Err(wire::invalid(&format!(
@@ -124,11 +128,11 @@ fn selection(selection: v1::ParkedSelection) -> Result<Selection, Status> {
 }
 
 fn operation(
-    Listed {
+    ListedParkedOperation {
         entry,
         time,
         error_term,
-    }: Listed,
+    }: ListedParkedOperation,
 ) -> v1::ParkedOperation {
     let state = match entry.status.state {
         ParkedState::Waiting => v1::ParkedState::Waiting,
@@ -147,14 +151,16 @@ fn operation(
     }
 }
 
-fn failed(node: u32, error: &CommandError) -> Status {
+fn failed(node: u32, error: &ExecutorCommandError) -> Status {
     let (code, reason) = match error {
-        CommandError::Refused(Refused::NotExecuting) => (Code::Unavailable, reason::NO_REPLICATOR),
-        CommandError::Refused(_) | CommandError::OtherExecutor => {
+        ExecutorCommandError::Rejected(ExecutorCommandRejection::NotExecuting) => {
+            (Code::Unavailable, reason::NO_REPLICATOR)
+        }
+        ExecutorCommandError::Rejected(_) | ExecutorCommandError::OtherExecutor => {
             (Code::FailedPrecondition, reason::NOT_APPLICABLE)
         }
-        CommandError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
-        CommandError::LeadershipLost => (Code::Aborted, reason::LEADERSHIP_LOST),
+        ExecutorCommandError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
+        ExecutorCommandError::LeadershipLost => (Code::Aborted, reason::LEADERSHIP_LOST),
     };
     status(code, reason, format!("node {node}: {error}"))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::attributes::Envelope;
-use raftlog_executors::Wanted;
+use raftlog_executors::AwaitedResults;
 use raftlog_history::AuditStatus;
 use raftlog_history::committed::CommittedLog;
 use raftlog_proto::error::status;
@@ -125,7 +125,7 @@ impl Replicator for ReplicatorService {
             checkpoint,
             chunks,
             results,
-            wanted_results: Wanted::default(),
+            wanted_results: AwaitedResults::default(),
             knows_executors: false,
             knows_leaders: false,
             rejects_erasure: request.metadata().contains_key(REJECTS_ERASURE),

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use raftlog_executors::ResultHashes;
+use raftlog_executors::ResultHashCache;
 use raftlog_net::streams::grpc::{prefix, respond};
 use raftlog_net::streams::{PacedBodyWriter, StreamSlotKind};
 use raftlog_proto::v1::result_log_server::ResultLog;
@@ -20,7 +20,7 @@ use crate::runtime::handle::ReplicatorCoreHandle;
 /// See [`ResultLog`].
 pub(in crate::runtime) struct ResultLogService {
     pub(super) handle: ReplicatorCoreHandle,
-    pub(super) hashes: ResultHashes,
+    pub(super) hashes: ResultHashCache,
     pub(super) watchers: WatcherRegistry,
 }
 

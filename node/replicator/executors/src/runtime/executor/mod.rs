@@ -1,4 +1,4 @@
-//! The side of an executor that lives next to the core: it passes orders to the executor's task, and the task's reports to the core.
+//! The side of an executor that lives next to the core: it passes requests to the executor's task, and the task's reports to the core.
 //!
 //! It never waits for the task. Each queue has room for all that the core hands out.
 
@@ -18,37 +18,40 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::calling::{Calling, ToCalling};
-use super::held_runs::{HeldRuns, Run};
-use super::outcomes::Outcomes;
-use super::query::{Query, refusal};
-use super::result_hashes::ResultHashes;
-use super::results::Results;
-use super::spans::RunSpans;
-use super::state_machine::{FromMachine, Machine, Spool, ToMachine, Work};
+use super::delivery::{DeliveryExecutorHandle, DeliveryExecutorRequest};
+use super::outcomes::ExecutionOutcomeTracker;
+use super::query::{PendingExecutorQuery, rejection};
+use super::result_hashes::ResultHashCache;
+use super::results::ExecutionResultCache;
+use super::run_tracker::{ExecutorRunTracker, RevocableOperationRun};
+use super::spans::ExecutionSpans;
+use super::state_machine::{
+    SnapshotSpoolFile, StateMachineTaskEvent, StateMachineTaskHandle, StateMachineTaskRequest,
+    StateMachineWork,
+};
 use crate::config::ExecutionConfig;
-use crate::effect::{CommandError, ExecutorEvent, Order};
-use crate::parking::{Obstacle, ParkedCounts, Parking};
-use crate::scheduler::{Command, CommandId, Event};
+use crate::effect::{ExecutorCommandError, ExecutorEvent, ExecutorRequest};
+use crate::parking::{ParkedCounts, ParkingCore, ParkingObstacle};
+use crate::scheduler::{ExecutorAdminCommand, ExecutorCommandId, SchedulerEvent};
 
-pub use start::Setup;
+pub use start::ExecutorSetup;
 
-/// The core that owns [`Execution`](crate::Execution) and [`Parking`].
-pub trait Core {
+/// The core that owns [`ExecutionCore`](crate::ExecutionCore) and [`ParkingCore`].
+pub trait ExecutionCoreAccess {
     /// Handles an event of the executor.
     fn report(&mut self, event: ExecutorEvent);
     /// The executed index.
     fn executed(&self) -> OperationIndex;
-    /// See [`Execution::take_counted`](crate::Execution::take_counted).
+    /// See [`ExecutionCore::take_counted`](crate::ExecutionCore::take_counted).
     fn take_counted(&mut self) -> Option<Range<OperationIndex>>;
     /// The operations that the executor has passed without executing them.
-    fn parking(&self) -> &Parking;
+    fn parking(&self) -> &ParkingCore;
     /// Absent until the replicator has met a node.
     fn cluster(&self) -> Option<ClusterId>;
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ExecutorMetrics {
         /// Operations executed by this process
         operations_executed: Counter = "raft_replicator_operations_executed",
         /// Queries of the node to the executor
@@ -59,83 +62,83 @@ raftlog_metrics::declare! {
 }
 
 /// The channels to and from the task.
-enum Task {
+enum ExecutorTaskHandle {
     Log {
-        runs: mpsc::Sender<Run>,
+        runs: mpsc::Sender<RevocableOperationRun>,
         /// The last executed operation whose effects outlive a kill of this process.
         executed: watch::Receiver<OperationIndex>,
     },
     /// The executor `none` gets no operations: the core counts them as executed.
     None,
     /// The executors `http` and `exec`.
-    Calling(Calling),
-    Machine(Machine),
+    Delivery(DeliveryExecutorHandle),
+    Machine(StateMachineTaskHandle),
 }
 
 /// A message of the task.
-enum FromTask {
+enum ExecutorTaskMessage {
     Event(ExecutorEvent),
-    Machine(FromMachine),
+    Machine(StateMachineTaskEvent),
 }
 
-impl Task {
+impl ExecutorTaskHandle {
     /// `None` once the task has ended.
-    async fn next(&mut self) -> Option<FromTask> {
+    async fn next(&mut self) -> Option<ExecutorTaskMessage> {
         match self {
             Self::Log { executed, .. } => {
                 executed.changed().await.ok()?;
                 let through = *executed.borrow_and_update();
-                Some(FromTask::Event(ExecutorEvent::Executed { through }))
+                Some(ExecutorTaskMessage::Event(ExecutorEvent::Executed { through }))
             }
             Self::None => None,
-            Self::Calling(calling) => calling.reports.recv().await.map(FromTask::Event),
-            Self::Machine(machine) => machine.from.recv().await.map(FromTask::Machine),
+            Self::Delivery(calling) => calling.reports.recv().await.map(ExecutorTaskMessage::Event),
+            Self::Machine(machine) => machine.from.recv().await.map(ExecutorTaskMessage::Machine),
         }
     }
 }
 
 /// A running executor.
-pub struct Executor {
+pub struct ExecutorRuntime {
     config: ExecutionConfig,
-    task: Task,
-    held_runs: HeldRuns,
-    spans: RunSpans,
-    /// A query that does not fit is refused.
-    queries: mpsc::Sender<Query>,
+    task: ExecutorTaskHandle,
+    run_tracker: ExecutorRunTracker,
+    spans: ExecutionSpans,
+    /// A query that does not fit is rejected.
+    queries: mpsc::Sender<PendingExecutorQuery>,
     status: watch::Receiver<ExecutorStatus>,
-    /// The task has changed `status` since [`Executor::has_new_status`].
+    /// The task has changed `status` since [`ExecutorRuntime::has_new_status`].
     has_status_changed: bool,
     /// Filled before the executed index advances, so that an executed operation has its result.
-    results: Results,
-    /// The operations that were done since the last [answers](Executor::answers), perhaps ahead of the executed index.
+    results: ExecutionResultCache,
+    /// The operations that were done since the last [responses](ExecutorRuntime::responses), perhaps ahead of the executed index.
     done: Vec<OperationIndex>,
-    outcomes: Outcomes,
+    outcomes: ExecutionOutcomeTracker,
     /// Filled by the executor `state-machine` only.
-    hashes: ResultHashes,
+    hashes: ResultHashCache,
     /// The last copy of the state machine's state.
-    spool: Option<Spool>,
+    spool: Option<SnapshotSpoolFile>,
     /// Cancelled when the task has stopped for a shutdown: operations that it has not executed may be taken back.
     ended: Option<CancellationToken>,
     /// The core limits their number.
-    commands: BTreeMap<CommandId, oneshot::Sender<Result<u64, CommandError>>>,
+    commands: BTreeMap<ExecutorCommandId, oneshot::Sender<Result<u64, ExecutorCommandError>>>,
     last_command: u64,
-    /// The state of parking at the last call of [`Executor::has_new_status`].
-    parking: (ParkedCounts, Option<Obstacle>),
+    /// The state of parking at the last call of [`ExecutorRuntime::has_new_status`].
+    parking: (ParkedCounts, Option<ParkingObstacle>),
     /// The revision of the parked set that the outcomes agree with.
     parking_revision: u64,
-    metrics: Metrics,
+    metrics: ExecutorMetrics,
 }
 
-impl Executor {
+impl ExecutorRuntime {
     /// Waits for the next message of the task, and passes it to the core. Nothing is lost if the wait is cancelled.
-    pub async fn follow(&mut self, core: &mut impl Core, is_stopping: bool) {
+    pub async fn forward_next(&mut self, core: &mut impl ExecutionCoreAccess, is_stopping: bool) {
         let ended = self.ended.as_ref().filter(|_| is_stopping);
         tokio::select! {
             Some(message) = self.task.next() => match message {
-                FromTask::Event(event) => self.take(event, core),
-                FromTask::Machine(message) => self.take_from_machine(message, core),
+                ExecutorTaskMessage::Event(event) => self.take(event, core),
+                ExecutorTaskMessage::Machine(message) => self.take_from_machine(message, core),
             },
-            () = self.held_runs.released(), if self.held_runs.is_revoked() => self.released(core),
+            () = self.run_tracker.released(), if self.run_tracker.is_revoked() => self.released(core),
             Ok(()) = self.status.changed() => self.has_status_changed = true,
             Some(()) = async { ended?.cancelled().await; Some(()) } => {
                 self.ended = None;
@@ -147,15 +150,15 @@ impl Executor {
     }
 
     /// Takes the reports that the executors `http` and `exec` have already queued.
-    pub fn take_queued(&mut self, core: &mut impl Core) {
-        while let Task::Calling(calling) = &mut self.task
+    pub fn take_queued(&mut self, core: &mut impl ExecutionCoreAccess) {
+        while let ExecutorTaskHandle::Delivery(calling) = &mut self.task
             && let Ok(event) = calling.reports.try_recv()
         {
             self.take(event, core);
         }
     }
 
-    fn take(&mut self, event: ExecutorEvent, core: &mut impl Core) {
+    fn take(&mut self, event: ExecutorEvent, core: &mut impl ExecutionCoreAccess) {
         match event {
             ExecutorEvent::Executed { through } => self.advance_executed(through, core),
             ExecutorEvent::Report(report) => self.take_report(report, core),
@@ -168,9 +171,9 @@ impl Executor {
     }
 
     /// The task has released the revoked operations. It has reported before which of them it executed.
-    fn released(&mut self, core: &mut impl Core) {
+    fn released(&mut self, core: &mut impl ExecutionCoreAccess) {
         self.take_queued(core);
-        if let Task::Log { executed, .. } = &mut self.task {
+        if let ExecutorTaskHandle::Log { executed, .. } = &mut self.task {
             let through = *executed.borrow_and_update();
             self.advance_executed(through, core);
         }
@@ -181,7 +184,7 @@ impl Executor {
             .abandon("the operation was taken back from the executor");
     }
 
-    fn advance_executed(&mut self, through: OperationIndex, core: &mut impl Core) {
+    fn advance_executed(&mut self, through: OperationIndex, core: &mut impl ExecutionCoreAccess) {
         self.spans.executed(through);
         let before = core.executed();
         core.report(ExecutorEvent::Executed { through });
@@ -194,10 +197,10 @@ impl Executor {
         self.metrics.operations_executed.inc_by(moved.end - moved.start);
     }
 
-    fn take_from_machine(&mut self, message: FromMachine, core: &mut impl Core) {
+    fn take_from_machine(&mut self, message: StateMachineTaskEvent, core: &mut impl ExecutionCoreAccess) {
         match message {
-            FromMachine::Event(event) => self.take(event, core),
-            FromMachine::Executed {
+            StateMachineTaskEvent::Event(event) => self.take(event, core),
+            StateMachineTaskEvent::Executed {
                 through,
                 wake_at,
                 last_output,
@@ -210,8 +213,8 @@ impl Executor {
                 self.advance_executed(through, core);
             }
             // The state machine is about to reconnect, and counts as disconnected until then.
-            FromMachine::Attached { serves, .. } if core.cluster() != Some(serves) => {}
-            FromMachine::Attached {
+            StateMachineTaskEvent::Attached { serves, .. } if core.cluster() != Some(serves) => {}
+            StateMachineTaskEvent::Attached {
                 applied,
                 cluster,
                 wake_at,
@@ -227,7 +230,7 @@ impl Executor {
                 core.report(ExecutorEvent::ExecutorAttached { applied, cluster });
                 report_outputs(last_output, core);
             }
-            FromMachine::Copied(spool) => {
+            StateMachineTaskEvent::Copied(spool) => {
                 let bytes = spool.as_ref().map(|spool| spool.bytes);
                 self.spool = spool;
                 core.report(ExecutorEvent::Copied { bytes });
@@ -235,95 +238,110 @@ impl Executor {
         }
     }
 
-    /// Carries out an order of the core. An error is fatal.
-    pub fn carry_out(&mut self, order: Order, core: &impl Core) -> anyhow::Result<()> {
+    /// Handles a request of the core. An error is fatal.
+    pub fn handle_request(
+        &mut self,
+        order: ExecutorRequest,
+        core: &impl ExecutionCoreAccess,
+    ) -> anyhow::Result<()> {
         match order {
-            Order::Execute(run) => self.execute(run)?,
-            Order::Revoke => self.held_runs.revoke(),
-            Order::TakeOver {
+            ExecutorRequest::Execute(run) => self.execute(run)?,
+            ExecutorRequest::Revoke => self.run_tracker.revoke(),
+            ExecutorRequest::TakeOver {
                 takeover,
                 leader_term,
             } => {
                 let permit = self
-                    .held_runs
+                    .run_tracker
                     .permit()
                     .context("the executor took over before it had released the revoked operations")?;
                 self.note_takeover(&takeover, core);
-                self.send_to_calling(ToCalling::TakeOver {
+                self.send_to_delivery(DeliveryExecutorRequest::TakeOver {
                     takeover,
                     leader_term,
                     permit,
                 });
             }
-            Order::MayPark(may_park) => self.schedule(Event::MayPark(may_park)),
-            Order::Loaded(operations) => self.schedule(Event::Loaded(operations)),
-            Order::Command { id, command } => self.schedule(Event::Command(id, command)),
-            Order::Decided(decided) => {
+            ExecutorRequest::MayPark(may_park) => self.schedule(SchedulerEvent::MayPark(may_park)),
+            ExecutorRequest::Loaded(operations) => self.schedule(SchedulerEvent::Loaded(operations)),
+            ExecutorRequest::Command { id, command } => self.schedule(SchedulerEvent::Command(id, command)),
+            ExecutorRequest::Decided(decided) => {
                 for (index, cause) in decided {
                     self.note_cause(index, cause, core);
                 }
             }
-            Order::Answer(id, result) => {
+            ExecutorRequest::CommandResult(id, result) => {
                 if result.is_ok() {
-                    self.schedule(Event::Confirmed(id));
+                    self.schedule(SchedulerEvent::Confirmed(id));
                 }
-                if let Some(answer) = self.commands.remove(&id) {
+                if let Some(response) = self.commands.remove(&id) {
                     // The caller may have disconnected.
-                    let _ = answer.send(result);
+                    let _ = response.send(result);
                 }
             }
-            Order::CopyState => self.give_to_machine(Work::Copy)?,
-            Order::FetchOutputs { after } => self.give_to_machine(Work::Outputs(after))?,
-            Order::Reattach => self.send_to_machine(ToMachine::Reattach)?,
-            Order::RefuseExecutor(why) => self.send_to_machine(ToMachine::Refuse(why))?,
-            Order::RestoreBegin(restore) => self.send_to_machine(ToMachine::RestoreBegin(restore))?,
-            Order::RestoreChunk(data) => self.send_to_machine(ToMachine::RestorePiece(data))?,
-            Order::RestoreAbort(restore) => self.send_to_machine(ToMachine::RestoreAbort(restore))?,
+            ExecutorRequest::CopyState => self.give_to_machine(StateMachineWork::Copy)?,
+            ExecutorRequest::FetchOutputs { after } => {
+                self.give_to_machine(StateMachineWork::Outputs(after))?
+            }
+            ExecutorRequest::Reattach => self.send_to_machine(StateMachineTaskRequest::Reattach)?,
+            ExecutorRequest::RefuseExecutor(why) => {
+                self.send_to_machine(StateMachineTaskRequest::Reject(why))?
+            }
+            ExecutorRequest::RestoreBegin(restore) => {
+                self.send_to_machine(StateMachineTaskRequest::RestoreBegin(restore))?
+            }
+            ExecutorRequest::RestoreChunk(data) => {
+                self.send_to_machine(StateMachineTaskRequest::RestorePiece(data))?
+            }
+            ExecutorRequest::RestoreAbort(restore) => {
+                self.send_to_machine(StateMachineTaskRequest::RestoreAbort(restore))?
+            }
         }
         Ok(())
     }
 
-    fn execute(&mut self, run: crate::effect::Run) -> anyhow::Result<()> {
+    fn execute(&mut self, run: crate::effect::OperationRun) -> anyhow::Result<()> {
         self.spans.begin(&run.operations);
         let run = self
-            .held_runs
-            .hand_over(run)
+            .run_tracker
+            .hand_out(run)
             .context("the executor got operations before it had released the revoked operations")?;
         match &self.task {
-            Task::Log { runs, .. } | Task::Calling(Calling { runs, .. }) => runs
+            ExecutorTaskHandle::Log { runs, .. }
+            | ExecutorTaskHandle::Delivery(DeliveryExecutorHandle { runs, .. }) => runs
                 .try_send(run)
                 .map_err(|error| anyhow!("the executor takes no operations: {error}")),
-            Task::Machine(_) => self.give_to_machine(Work::Apply(run)),
-            Task::None => unreachable!("the core knows its executor"),
+            ExecutorTaskHandle::Machine(_) => self.give_to_machine(StateMachineWork::Apply(run)),
+            ExecutorTaskHandle::None => unreachable!("the core knows its executor"),
         }
     }
 
-    fn schedule(&self, event: Event) {
-        self.send_to_calling(ToCalling::Event(event));
+    fn schedule(&self, event: SchedulerEvent) {
+        self.send_to_delivery(DeliveryExecutorRequest::Event(event));
     }
 
-    fn send_to_calling(&self, message: ToCalling) {
-        if let Task::Calling(calling) = &self.task {
+    fn send_to_delivery(&self, message: DeliveryExecutorRequest) {
+        if let ExecutorTaskHandle::Delivery(calling) = &self.task {
             // Fails only where the executor has ended.
-            let _ = calling.orders.send(message);
+            let _ = calling.requests.send(message);
         }
     }
 
-    fn machine(&mut self) -> &mut Machine {
-        let Task::Machine(machine) = &mut self.task else {
+    fn machine(&mut self) -> &mut StateMachineTaskHandle {
+        let ExecutorTaskHandle::Machine(machine) = &mut self.task else {
             unreachable!("the core knows its executor");
         };
         machine
     }
 
-    fn send_to_machine(&mut self, message: ToMachine) -> anyhow::Result<()> {
+    fn send_to_machine(&mut self, message: StateMachineTaskRequest) -> anyhow::Result<()> {
         self.machine()
             .to
             .try_send(message)
             .map_err(|error| anyhow!("the state machine's task takes no messages: {error}"))
     }
 
-    fn give_to_machine(&mut self, work: Work) -> anyhow::Result<()> {
+    fn give_to_machine(&mut self, work: StateMachineWork) -> anyhow::Result<()> {
         let sent = self.machine().work.as_ref().map(|queue| queue.try_send(work));
         // A state machine that has disconnected reports that next.
         if let Some(Err(error @ TrySendError::Full(_))) = sent {
@@ -332,32 +350,32 @@ impl Executor {
         Ok(())
     }
 
-    /// Passes the command of an administrator to the core. It is answered once its effect is durable.
+    /// Passes the command of an administrator to the core. The response follows once its effect is durable.
     pub fn command(
         &mut self,
-        command: Command,
-        answer: oneshot::Sender<Result<u64, CommandError>>,
-        core: &mut impl Core,
+        command: ExecutorAdminCommand,
+        response: oneshot::Sender<Result<u64, ExecutorCommandError>>,
+        core: &mut impl ExecutionCoreAccess,
     ) {
         self.last_command += 1;
-        let id = CommandId(self.last_command);
-        self.commands.insert(id, answer);
+        let id = ExecutorCommandId(self.last_command);
+        self.commands.insert(id, response);
         core.report(ExecutorEvent::Command(id, command));
     }
 
-    /// Passes a query to the task, or refuses it.
-    pub fn ask(&self, query: Query) {
+    /// Passes a query to the task, or rejects it.
+    pub fn query(&self, query: PendingExecutorQuery) {
         self.metrics.queries.inc();
-        if let Err(refused) = self.queries.try_send(query) {
+        if let Err(rejected) = self.queries.try_send(query) {
             let busy = "the executor has too many queries: ask again later".to_owned();
-            refused
+            rejected
                 .into_inner()
-                .answer(Err(refusal(QueryRejectionKind::Busy, busy)));
+                .respond(Err(rejection(QueryRejectionKind::Busy, busy)));
         }
     }
 
     /// Takes the last copy of the state machine's state.
-    pub fn take_spool(&mut self) -> Option<Spool> {
+    pub fn take_spool(&mut self) -> Option<SnapshotSpoolFile> {
         self.spool.take()
     }
 
@@ -367,13 +385,13 @@ impl Executor {
     }
 
     /// The hashes of a state machine's results.
-    pub fn hashes(&self) -> ResultHashes {
+    pub fn hashes(&self) -> ResultHashCache {
         self.hashes.clone()
     }
 }
 
 /// A state machine that emits nothing causes no event.
-fn report_outputs(last_output: u64, core: &mut impl Core) {
+fn report_outputs(last_output: u64, core: &mut impl ExecutionCoreAccess) {
     if last_output > 0 {
         core.report(ExecutorEvent::Emitted(last_output));
     }

@@ -1,4 +1,4 @@
-//! Tells nodes what has become of operations: in the results that clients wait for, and in the status of the executor.
+//! Reports the outcomes of operations to nodes: in the results that clients wait for, and in the status of the executor.
 
 use raftlog_proto::v1::{
     ExecutionOutcome, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, ParkingStatus,
@@ -6,19 +6,19 @@ use raftlog_proto::v1::{
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{NotExecutedReason, OperationResult};
 
-use super::{Core, Executor};
+use super::{ExecutionCoreAccess, ExecutorRuntime};
 use crate::effect::ExecutorEvent;
-use crate::parking::{Obstacle, Parking};
-use crate::runtime::results::Wanted;
-use crate::scheduler::{Change, Report, Takeover};
+use crate::parking::{ParkingCore, ParkingObstacle};
+use crate::runtime::results::AwaitedResults;
+use crate::scheduler::{SchedulerParkingChange, SchedulerReport, SchedulerTakeover};
 
-impl Executor {
-    pub(super) fn take_report(&mut self, mut report: Report, core: &mut impl Core) {
+impl ExecutorRuntime {
+    pub(super) fn take_report(&mut self, mut report: SchedulerReport, core: &mut impl ExecutionCoreAccess) {
         let results = std::mem::take(&mut report.results);
         let executed = report.executed;
         self.done.extend(results.iter().map(|(index, _)| *index));
         self.results.finish(results, executed);
-        if !report.changes.is_empty() || !report.answers.is_empty() {
+        if !report.changes.is_empty() || !report.responses.is_empty() {
             self.note_changes(&report.changes, core);
             core.report(ExecutorEvent::Report(report));
         }
@@ -28,7 +28,7 @@ impl Executor {
     }
 
     /// Records the outcomes of the operations after the executed index that the executor takes over, and therefore will not execute.
-    pub(super) fn note_takeover(&mut self, takeover: &Takeover, core: &impl Core) {
+    pub(super) fn note_takeover(&mut self, takeover: &SchedulerTakeover, core: &impl ExecutionCoreAccess) {
         let parked = takeover.parked.iter().map(|entry| entry.index);
         let passed = parked.chain(takeover.settled.iter().copied());
         for index in passed.filter(|index| *index > core.executed()) {
@@ -41,22 +41,31 @@ impl Executor {
     }
 
     /// Records the outcomes in a report that need not be durable.
-    fn note_changes(&mut self, changes: &[Change], core: &impl Core) {
+    fn note_changes(&mut self, changes: &[SchedulerParkingChange], core: &impl ExecutionCoreAccess) {
         for change in changes {
             match *change {
-                Change::Parked { ref operation, .. } => {
+                SchedulerParkingChange::Parked { ref operation, .. } => {
                     self.note_cause(operation.index, NotExecutedReason::Parked, core)
                 }
-                Change::Executed(index) => self.outcomes.record(index, ExecutionOutcome::Executed),
+                SchedulerParkingChange::Executed(index) => {
+                    self.outcomes.record(index, ExecutionOutcome::Executed)
+                }
                 // The executed index may pass it before it is decided.
-                Change::Skipped(index) => self.outcomes.record(index, ExecutionOutcome::Unspecified),
-                Change::Status { .. } | Change::Dropped(_) => {}
+                SchedulerParkingChange::Skipped(index) => {
+                    self.outcomes.record(index, ExecutionOutcome::Unspecified)
+                }
+                SchedulerParkingChange::Status { .. } | SchedulerParkingChange::Dropped(_) => {}
             }
         }
     }
 
     /// Records why an operation is not executed, and lets clients learn that before the executed index gets there.
-    pub(super) fn note_cause(&mut self, index: OperationIndex, cause: NotExecutedReason, core: &impl Core) {
+    pub(super) fn note_cause(
+        &mut self,
+        index: OperationIndex,
+        cause: NotExecutedReason,
+        core: &impl ExecutionCoreAccess,
+    ) {
         self.outcomes.record(index, cause.into());
         if index > core.executed() && core.parking().cause(index) != Some(NotExecutedReason::Unknown) {
             self.results.settle(index);
@@ -65,8 +74,8 @@ impl Executor {
     }
 
     /// Records the operations that the core has counted as executed for the executor `none`. Call it before
-    /// [`Executor::has_new_status`], which would record them as executed elsewhere.
-    pub fn note_counted(&mut self, core: &mut impl Core) {
+    /// [`ExecutorRuntime::has_new_status`], which would record them as executed elsewhere.
+    pub fn note_counted(&mut self, core: &mut impl ExecutionCoreAccess) {
         if let Some(counted) = core.take_counted() {
             self.note_executed(counted);
         }
@@ -74,7 +83,7 @@ impl Executor {
 
     /// Brings the outcomes up to the executed index. Returns whether the status has changed since the last call: a node must have it before
     /// that index.
-    pub fn has_new_status(&mut self, core: &impl Core) -> bool {
+    pub fn has_new_status(&mut self, core: &impl ExecutionCoreAccess) -> bool {
         let parking = core.parking();
         self.outcomes.passed(core.executed());
         // A later leader's replicator may have executed or dropped operations that this replicator has parked.
@@ -94,12 +103,12 @@ impl Executor {
     }
 
     /// The status for nodes.
-    pub fn status(&mut self, core: &impl Core) -> ExecutorStatus {
+    pub fn status(&mut self, core: &impl ExecutionCoreAccess) -> ExecutorStatus {
         let mut status = self.status.borrow_and_update().clone();
         let mut outcomes = self.outcomes.known().clone();
-        let (counts, obstacle) = core.parking().status();
+        let (counts, blocker) = core.parking().status();
         let may_park = self.config.parks || counts.operations > 0;
-        outcomes.may_skip |= counts.has_fates;
+        outcomes.may_skip |= counts.has_unexecuted;
         outcomes.may_park = may_park;
         status.outcomes = Some(outcomes);
         status.parking = may_park.then(|| ParkingStatus {
@@ -107,14 +116,17 @@ impl Executor {
             given_up: counts.given_up,
             bytes: counts.bytes,
             first_index: counts.first.0,
-            full: obstacle.is_none() && status.parking.as_ref().is_some_and(|parking| parking.full),
-            unavailable: obstacle.as_ref().map(Obstacle::to_string).unwrap_or_default(),
+            full: blocker.is_none() && status.parking.as_ref().is_some_and(|parking| parking.full),
+            unavailable: blocker
+                .as_ref()
+                .map(ParkingObstacle::to_string)
+                .unwrap_or_default(),
         });
-        if let Some(obstacle @ Obstacle::FlagMissing) = obstacle {
+        if let Some(blocker @ ParkingObstacle::FlagMissing) = blocker {
             // The status shows this as a failure, so that leadership moves to a member that can execute.
             status.failure = Some(ExecutorFailure {
                 kind: ExecutorFailureKind::Failed.into(),
-                message: obstacle.to_string(),
+                message: blocker.to_string(),
                 ..ExecutorFailure::default()
             });
         }
@@ -122,10 +134,10 @@ impl Executor {
     }
 
     /// The messages with the results that each node waits for, as far as the operations are done.
-    pub fn answers<'a, Node>(
+    pub fn responses<'a, Node>(
         &mut self,
-        nodes: impl Iterator<Item = (Node, &'a mut Wanted)>,
-        core: &impl Core,
+        nodes: impl Iterator<Item = (Node, &'a mut AwaitedResults)>,
+        core: &impl ExecutionCoreAccess,
     ) -> Vec<(Node, Vec<OperationResult>)>
     where
         Node: Copy,
@@ -136,7 +148,7 @@ impl Executor {
             wanted.check(self.done.iter().copied());
             for mut results in self
                 .results
-                .answers(wanted, core.executed(), self.outcomes.known())
+                .responses(wanted, core.executed(), self.outcomes.known())
             {
                 for result in &mut results {
                     self.add_cause(result, core);
@@ -155,7 +167,7 @@ impl Executor {
     }
 
     /// Adds why an operation does not count as executed. The durable set reaches further back than the outcomes, except below feature level 3.
-    fn add_cause(&self, result: &mut OperationResult, core: &impl Core) {
+    fn add_cause(&self, result: &mut OperationResult, core: &impl ExecutionCoreAccess) {
         let remembered = self.outcomes.known().of(result.index.0);
         result.not_executed = match (core.parking().cause(result.index), remembered) {
             (Some(NotExecutedReason::Unknown), ExecutionOutcome::Executed)
@@ -176,14 +188,14 @@ impl Executor {
                 result.result = None;
             }
             // The set would have the operation if any replicator had skipped it.
-            None if self.config.executor.can_give_up() => result.skipped = Some(false),
+            None if self.config.executor.can_park_or_skip() => result.skipped = Some(false),
             Some(NotExecutedReason::Unknown) | None => {}
         }
     }
 }
 
 /// Whether the outcome in a result is about to be decided or corrected.
-fn is_premature(result: &OperationResult, parking: &Parking) -> bool {
+fn is_premature(result: &OperationResult, parking: &ParkingCore) -> bool {
     let is_open = matches!(
         result.not_executed,
         Some(NotExecutedReason::Unknown | NotExecutedReason::Parked)

@@ -11,23 +11,23 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_telemetry::logging::LoggingHandle;
 use tokio::sync::{mpsc, watch};
 
-use super::{Core, Executor, Metrics, Task};
+use super::{ExecutionCoreAccess, ExecutorMetrics, ExecutorRuntime, ExecutorTaskHandle};
 use crate::config::ExecutionConfig;
-use crate::runtime::calling::{self, CallingSetup, has_dead_letters};
 use crate::runtime::config::ExecutorConfig;
+use crate::runtime::delivery::{self, DeliveryExecutorSetup, has_dead_letters};
 use crate::runtime::flags::ExecMode;
-use crate::runtime::held_runs::HeldRuns;
-use crate::runtime::link::{Host, Link};
+use crate::runtime::link::{ExecutorHost, ExecutorTaskLink};
 use crate::runtime::log::LogExecutor;
 use crate::runtime::log_query;
-use crate::runtime::outcomes::Outcomes;
-use crate::runtime::result_hashes::ResultHashes;
-use crate::runtime::results::Results;
-use crate::runtime::spans::RunSpans;
-use crate::runtime::state_machine::StateMachine;
+use crate::runtime::outcomes::ExecutionOutcomeTracker;
+use crate::runtime::result_hashes::ResultHashCache;
+use crate::runtime::results::ExecutionResultCache;
+use crate::runtime::run_tracker::ExecutorRunTracker;
+use crate::runtime::spans::ExecutionSpans;
+use crate::runtime::state_machine::StateMachineExecutor;
 
 /// The settings and the surroundings with which an executor starts.
-pub struct Setup<'a> {
+pub struct ExecutorSetup<'a> {
     /// Which executor.
     pub executor: &'a ExecutorConfig,
     /// The settings that the core has.
@@ -39,13 +39,17 @@ pub struct Setup<'a> {
     /// The log begins after this operation.
     pub compacted: OperationIndex,
     /// The process around it.
-    pub host: Host,
+    pub host: ExecutorHost,
 }
 
-impl Executor {
+impl ExecutorRuntime {
     /// Starts the task, which continues after the executed index of `core`.
-    pub fn start(setup: Setup<'_>, core: &impl Core, registry: &mut Registry) -> anyhow::Result<Self> {
-        let Setup {
+    pub fn start(
+        setup: ExecutorSetup<'_>,
+        core: &impl ExecutionCoreAccess,
+        registry: &mut Registry,
+    ) -> anyhow::Result<Self> {
+        let ExecutorSetup {
             executor,
             config,
             data_dir,
@@ -57,11 +61,11 @@ impl Executor {
         let kind = config.executor;
         let may_skip = executor.skips()
             || config.parks
-            || core.parking().counts().has_fates
+            || core.parking().counts().has_unexecuted
             || (!kind.has_state() && has_dead_letters(data_dir));
-        let results = Results::default();
-        let hashes = ResultHashes::default();
-        let metrics = Metrics::default();
+        let results = ExecutionResultCache::default();
+        let hashes = ResultHashCache::default();
+        let metrics = ExecutorMetrics::default();
         metrics.register(registry);
         results.register(registry);
         hashes.register(registry);
@@ -72,7 +76,7 @@ impl Executor {
             on_leader: config.is_on_leader(),
             ..ExecutorStatus::default()
         });
-        let link = Link {
+        let link = ExecutorTaskLink {
             node,
             host,
             queries: query_queue,
@@ -80,7 +84,7 @@ impl Executor {
         };
         // Every run has at least one operation, so a queue of this length holds all runs that the core hands out.
         let runs_max = config.executing_operations_max + 1;
-        let mut setup = |calling| CallingSetup::new(node, calling, runs_max, data_dir, registry);
+        let mut setup = |calling| DeliveryExecutorSetup::new(node, calling, runs_max, data_dir, registry);
         let task = match executor {
             ExecutorConfig::Log => {
                 let (runs, queue) = mpsc::channel(runs_max);
@@ -93,13 +97,17 @@ impl Executor {
                 };
                 tokio::spawn(executor.run(queue, printed));
                 tokio::spawn(log_query::run(kind, link.host.source, link.queries));
-                Task::Log { runs, executed }
+                ExecutorTaskHandle::Log { runs, executed }
             }
             ExecutorConfig::None => {
                 tokio::spawn(log_query::run(kind, link.host.source, link.queries));
-                Task::None
+                ExecutorTaskHandle::None
             }
-            ExecutorConfig::Http { url, http, calling } => Task::Calling(calling::start(
+            ExecutorConfig::Http {
+                url,
+                http,
+                delivery: calling,
+            } => ExecutorTaskHandle::Delivery(delivery::start(
                 WebhookEndpoint::new((**url).clone(), http)?,
                 link,
                 setup(*calling),
@@ -107,19 +115,19 @@ impl Executor {
             ExecutorConfig::Exec {
                 mode,
                 command,
-                calling,
-            } => Task::Calling(match mode {
-                ExecMode::Operation => calling::start(
+                delivery: calling,
+            } => ExecutorTaskHandle::Delivery(match mode {
+                ExecMode::Operation => delivery::start(
                     ExecPerOperationEndpoint::new(command.clone()),
                     link,
                     setup(*calling),
                 ),
                 ExecMode::Lines => {
-                    calling::start(ExecLinesEndpoint::new(command.clone()), link, setup(*calling))
+                    delivery::start(ExecLinesEndpoint::new(command.clone()), link, setup(*calling))
                 }
             }),
             ExecutorConfig::StateMachine { url } => {
-                let (task, machine) = StateMachine::new(
+                let (task, machine) = StateMachineExecutor::new(
                     link,
                     url.clone(),
                     data_dir.to_owned(),
@@ -128,23 +136,31 @@ impl Executor {
                     hashes.clone(),
                 );
                 tokio::spawn(task.run());
-                Task::Machine(machine)
+                ExecutorTaskHandle::Machine(machine)
             }
         };
         Ok(Self {
             ended: match &task {
-                Task::Calling(calling) => Some(calling.ended.clone()),
-                Task::Log { .. } | Task::None | Task::Machine(_) => None,
+                ExecutorTaskHandle::Delivery(calling) => Some(calling.ended.clone()),
+                ExecutorTaskHandle::Log { .. }
+                | ExecutorTaskHandle::None
+                | ExecutorTaskHandle::Machine(_) => None,
             },
             task,
-            held_runs: HeldRuns::default(),
-            spans: RunSpans::new(kind),
+            run_tracker: ExecutorRunTracker::default(),
+            spans: ExecutionSpans::new(kind),
             queries,
             status,
             has_status_changed: false,
             results,
             done: Vec::new(),
-            outcomes: Outcomes::new(kind, config.execute_on, may_skip, compacted, core.executed()),
+            outcomes: ExecutionOutcomeTracker::new(
+                kind,
+                config.execute_on,
+                may_skip,
+                compacted,
+                core.executed(),
+            ),
             hashes,
             spool: None,
             commands: BTreeMap::new(),

@@ -23,17 +23,17 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
-use super::copy::{Copied, Copying};
+use super::copy::{SnapshotCopyEvent, SnapshotCopyJob};
 use super::{
-    CONNECT_MAX, Failure, FromMachine, Next, StateMachine, ToMachine, Work, connect, first_line, outputs,
-    refuse_query,
+    CONNECT_MAX, StateMachineExecutor, StateMachineFailure, StateMachineTaskEvent, StateMachineTaskMode,
+    StateMachineTaskRequest, StateMachineWork, connect, first_line, outputs, reject_query,
 };
 use crate::effect::ExecutorEvent;
-use crate::runtime::held_runs::Run;
-use crate::runtime::query::{Query, refusal};
-use crate::runtime::result_hashes::Attached;
+use crate::runtime::query::{PendingExecutorQuery, rejection};
+use crate::runtime::result_hashes::AttachedMachineState;
+use crate::runtime::run_tracker::RevocableOperationRun;
 
-/// The highest version of the service `StateMachine`.
+/// The highest version of the service `StateMachineExecutor`.
 const PROTOCOL_VERSION: u32 = outputs::VERSION;
 /// The first version with timers.
 const TIMERS_VERSION: u32 = 2;
@@ -50,7 +50,7 @@ struct ApplyStream {
     client: StateMachineClient<Channel>,
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
-    work: mpsc::Receiver<Work>,
+    work: mpsc::Receiver<StateMachineWork>,
     /// The version that the state machine has chosen.
     version: u32,
     /// Messages to be sent.
@@ -58,29 +58,29 @@ struct ApplyStream {
     /// The last operation that was sent or is in `queue`.
     queued: OperationIndex,
     applied: OperationIndex,
-    copying: Copying,
-    /// The call of `Outputs`, which ends with the stream.
+    copying: SnapshotCopyJob,
+    /// The call of `OutputBatch`, which ends with the stream.
     fetching: JoinSet<Result<OutputBatch, String>>,
     /// Why the state machine must not get the operation after `queued`. The stream ends once the earlier operations are applied.
-    withheld: Option<Failure>,
+    withheld: Option<StateMachineFailure>,
     /// A result that differs from an earlier result of the same operation is worth a log line.
     warns_of_change: bool,
     results_may_differ: bool,
 }
 
-enum StreamEvent {
+enum ApplyStreamEvent {
     Response(Result<Option<ApplyResponse>, Status>),
-    Work(Work),
-    Copied(Copied),
+    Work(StateMachineWork),
+    Copied(SnapshotCopyEvent),
     Fetched(Result<OutputBatch, String>),
-    Request(Option<ToMachine>),
-    Query(Query),
+    Request(Option<StateMachineTaskRequest>),
+    Query(PendingExecutorQuery),
 }
 
-impl StateMachine {
+impl StateMachineExecutor {
     /// Connects, learns the position of the state, and has operations applied until the task changes its
     /// mode.
-    pub(super) async fn apply(&mut self) -> Next {
+    pub(super) async fn apply(&mut self) -> StateMachineTaskMode {
         let opening = async {
             let cluster = self.cluster.wait_for(Option::is_some).await;
             // Fails where the driver has ended.
@@ -90,15 +90,15 @@ impl StateMachine {
         let opened = tokio::select! {
             opened = opening => opened,
             next = next_mode(&mut self.requests) => return next,
-            () = refuse_all(&mut self.queries) => return Next::Stop,
+            () = reject_all(&mut self.queries) => return StateMachineTaskMode::Stop,
         };
         let (cluster, opened) = match opened {
             Some((cluster, Ok(opened))) => (cluster, opened),
-            Some((_, Err(failure))) => return Next::Wait(failure),
-            None => return Next::Stop,
+            Some((_, Err(failure))) => return StateMachineTaskMode::Wait(failure),
+            None => return StateMachineTaskMode::Stop,
         };
         let position = opened.position;
-        self.hashes.attach(Attached {
+        self.hashes.attach(AttachedMachineState {
             cluster,
             applied: OperationIndex(position.applied_index),
             is_foreign: position.applied_index > self.last_sent.0,
@@ -107,7 +107,7 @@ impl StateMachine {
         self.report_changed_result();
         self.report_flaws(&position);
         let (work, queue) = mpsc::channel(self.runs_max.saturating_add(OTHER_WORK_MAX));
-        let attached = FromMachine::Attached {
+        let attached = StateMachineTaskEvent::Attached {
             serves: cluster,
             applied: OperationIndex(position.applied_index),
             cluster: ClusterId::new(position.cluster_id),
@@ -131,7 +131,7 @@ impl StateMachine {
             queue: VecDeque::new(),
             queued: OperationIndex(position.applied_index),
             applied: OperationIndex(position.applied_index),
-            copying: Copying::default(),
+            copying: SnapshotCopyJob::default(),
             fetching: JoinSet::new(),
             withheld: None,
             warns_of_change: !position.results_may_differ,
@@ -145,7 +145,7 @@ impl StateMachine {
         };
         self.status.send_modify(|status| status.connected = false);
         match self
-            .report(FromMachine::Event(ExecutorEvent::ExecutorDetached))
+            .report(StateMachineTaskEvent::Event(ExecutorEvent::ExecutorDetached))
             .await
         {
             Ok(()) => next,
@@ -154,11 +154,11 @@ impl StateMachine {
     }
 
     /// Handles a single event; the error is the next mode of the task.
-    async fn handle_event(&mut self, stream: &mut ApplyStream) -> Result<(), Next> {
+    async fn handle_event(&mut self, stream: &mut ApplyStream) -> Result<(), StateMachineTaskMode> {
         if stream.queued == stream.applied
             && let Some(failure) = stream.withheld.take()
         {
-            return Err(Next::Wait(failure));
+            return Err(StateMachineTaskMode::Wait(failure));
         }
         let may_send = stream.copying.allows_operations() && stream.withheld.is_none();
         if stream.queue.is_empty() && stream.queued == stream.applied {
@@ -175,7 +175,7 @@ impl StateMachine {
             ..
         } = stream;
         let event = tokio::select! {
-            response = responses.message() => StreamEvent::Response(response),
+            response = responses.message() => ApplyStreamEvent::Response(response),
             permit = requests.reserve(), if !queue.is_empty() => {
                 // Fails where the stream has ended, which the responses report.
                 if let (Ok(permit), Some(request)) = (permit, queue.pop_front()) {
@@ -183,52 +183,59 @@ impl StateMachine {
                 }
                 return Ok(());
             }
-            Some(work) = work.recv(), if queue.is_empty() && may_send => StreamEvent::Work(work),
-            copied = copying.progress() => StreamEvent::Copied(copied),
+            Some(work) = work.recv(), if queue.is_empty() && may_send => ApplyStreamEvent::Work(work),
+            copied = copying.progress() => ApplyStreamEvent::Copied(copied),
             Some(fetched) = fetching.join_next() => {
-                StreamEvent::Fetched(fetched.unwrap_or_else(|error| Err(error.to_string())))
+                ApplyStreamEvent::Fetched(fetched.unwrap_or_else(|error| Err(error.to_string())))
             }
-            request = self.requests.recv() => StreamEvent::Request(request),
-            Some(query) = self.queries.recv() => StreamEvent::Query(query),
+            request = self.requests.recv() => ApplyStreamEvent::Request(request),
+            Some(query) = self.queries.recv() => ApplyStreamEvent::Query(query),
         };
         match event {
-            StreamEvent::Response(response) => {
-                let response = response.map_err(|status| Next::Wait(Failure::status(&status)))?;
-                let response = response.ok_or_else(|| Next::Wait(Failure::new("it ended the stream")))?;
+            ApplyStreamEvent::Response(response) => {
+                let response = response
+                    .map_err(|status| StateMachineTaskMode::Wait(StateMachineFailure::status(&status)))?;
+                let response = response.ok_or_else(|| {
+                    StateMachineTaskMode::Wait(StateMachineFailure::new("it ended the stream"))
+                })?;
                 self.handle_response(stream, response).await
             }
-            StreamEvent::Work(Work::Copy) => {
-                stream.copying = Copying::Requested;
+            ApplyStreamEvent::Work(StateMachineWork::Copy) => {
+                stream.copying = SnapshotCopyJob::Requested;
                 Ok(())
             }
-            StreamEvent::Work(Work::Apply(run)) => {
+            ApplyStreamEvent::Work(StateMachineWork::Apply(run)) => {
                 stream.enqueue(run);
                 self.last_sent = self.last_sent.max(stream.queued);
                 Ok(())
             }
-            StreamEvent::Work(Work::Outputs(after)) => {
+            ApplyStreamEvent::Work(StateMachineWork::Outputs(after)) => {
                 stream
                     .fetching
                     .spawn(outputs::fetch(stream.client.clone(), after));
                 Ok(())
             }
-            StreamEvent::Fetched(fetched) => {
+            ApplyStreamEvent::Fetched(fetched) => {
                 // The failure gets an index, so that the next successful connection does not clear it. Connecting shows nothing about
                 // this call.
-                let fetched = fetched.map_err(|why| Next::Wait(Failure::at(stream.applied, why)))?;
-                self.report(FromMachine::Event(ExecutorEvent::Outputs(fetched)))
+                let fetched = fetched.map_err(|why| {
+                    StateMachineTaskMode::Wait(StateMachineFailure::at(stream.applied, why))
+                })?;
+                self.report(StateMachineTaskEvent::Event(ExecutorEvent::Outputs(fetched)))
                     .await
             }
-            StreamEvent::Copied(copied) => self.handle_copy(copied, stream.applied).await,
-            StreamEvent::Request(request) => match request.ok_or(Next::Stop)? {
-                ToMachine::Reattach => Err(Next::Apply),
-                ToMachine::Refuse(why) => Err(Next::Wait(Failure::new(why))),
-                ToMachine::RestoreBegin(restore) => Err(Next::Restore(restore)),
+            ApplyStreamEvent::Copied(copied) => self.handle_copy(copied, stream.applied).await,
+            ApplyStreamEvent::Request(request) => match request.ok_or(StateMachineTaskMode::Stop)? {
+                StateMachineTaskRequest::Reattach => Err(StateMachineTaskMode::Apply),
+                StateMachineTaskRequest::Reject(why) => {
+                    Err(StateMachineTaskMode::Wait(StateMachineFailure::new(why)))
+                }
+                StateMachineTaskRequest::RestoreBegin(restore) => Err(StateMachineTaskMode::Restore(restore)),
                 // Belongs to a restore that has ended.
-                ToMachine::RestorePiece(_) | ToMachine::RestoreAbort(_) => Ok(()),
+                StateMachineTaskRequest::RestorePiece(_) | StateMachineTaskRequest::RestoreAbort(_) => Ok(()),
             },
-            StreamEvent::Query(query) => {
-                tokio::spawn(answer_query(stream.client.clone(), query));
+            ApplyStreamEvent::Query(query) => {
+                tokio::spawn(forward_query(stream.client.clone(), query));
                 Ok(())
             }
         }
@@ -238,7 +245,7 @@ impl StateMachine {
         &mut self,
         stream: &mut ApplyStream,
         response: ApplyResponse,
-    ) -> Result<(), Next> {
+    ) -> Result<(), StateMachineTaskMode> {
         match response.message {
             Some(apply_response::Message::Results(results)) => {
                 let applied = OperationIndex(results.applied_index);
@@ -247,9 +254,9 @@ impl StateMachine {
                 if results.differing_output_index > 0 && !stream.results_may_differ {
                     self.report_differing_output(results.differing_output_index);
                 }
-                let results = stream
-                    .results(results)
-                    .map_err(|error| Next::Wait(Failure::new(error.to_string())))?;
+                let results = stream.results(results).map_err(|error| {
+                    StateMachineTaskMode::Wait(StateMachineFailure::new(error.to_string()))
+                })?;
                 let changed = self.hashes.put(applied, &results);
                 if let Some(index) = changed {
                     self.warn_of_change(stream, index);
@@ -258,7 +265,7 @@ impl StateMachine {
                     self.report_changed_result();
                 }
                 self.results.put(results);
-                self.report(FromMachine::Executed {
+                self.report(StateMachineTaskEvent::Executed {
                     through: applied,
                     wake_at,
                     last_output,
@@ -269,11 +276,14 @@ impl StateMachine {
             }
             Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
                 let message = first_line(&message);
-                Err(Next::Wait(Failure::at(OperationIndex(index), message)))
+                Err(StateMachineTaskMode::Wait(StateMachineFailure::at(
+                    OperationIndex(index),
+                    message,
+                )))
             }
-            Some(apply_response::Message::Position(_)) | None => Err(Next::Wait(Failure::new(
-                "it sent its position again, or an unknown message",
-            ))),
+            Some(apply_response::Message::Position(_)) | None => Err(StateMachineTaskMode::Wait(
+                StateMachineFailure::new("it sent its position again, or an unknown message"),
+            )),
         }
     }
 
@@ -298,15 +308,22 @@ impl StateMachine {
         }
     }
 
-    async fn handle_copy(&mut self, copied: Copied, applied: OperationIndex) -> Result<(), Next> {
+    async fn handle_copy(
+        &mut self,
+        copied: SnapshotCopyEvent,
+        applied: OperationIndex,
+    ) -> Result<(), StateMachineTaskMode> {
         match copied {
-            Copied::Begun => self.report(FromMachine::Event(ExecutorEvent::CopyBegun)).await,
-            Copied::Complete(spool) => {
+            SnapshotCopyEvent::Begun => {
+                self.report(StateMachineTaskEvent::Event(ExecutorEvent::CopyBegun))
+                    .await
+            }
+            SnapshotCopyEvent::Complete(spool) => {
                 self.status
                     .send_if_modified(|status| status.snapshot_failure.take().is_some());
-                self.report(FromMachine::Copied(Some(spool))).await
+                self.report(StateMachineTaskEvent::Copied(Some(spool))).await
             }
-            Copied::Failed(why) => {
+            SnapshotCopyEvent::Failed(why) => {
                 warn!(
                     error = why,
                     "Node {}: no snapshot of the state machine at {}: {why}", self.node, self.url
@@ -325,13 +342,13 @@ impl StateMachine {
                 });
                 Ok(())
             }
-            Copied::GivenUp => self.report(FromMachine::Copied(None)).await,
+            SnapshotCopyEvent::Abandoned => self.report(StateMachineTaskEvent::Copied(None)).await,
         }
     }
 }
 
 impl ApplyStream {
-    fn enqueue(&mut self, run: Run) {
+    fn enqueue(&mut self, run: RevocableOperationRun) {
         let mut message: Vec<AppliedOperation> = Vec::new();
         let mut bytes = 0;
         for operation in run.operations {
@@ -379,11 +396,11 @@ impl ApplyStream {
 }
 
 /// The failure at an operation that a state machine of that version must not get.
-fn why_withheld(version: u32, operation: &LogOperation) -> Option<Failure> {
+fn why_withheld(version: u32, operation: &LogOperation) -> Option<StateMachineFailure> {
     if operation.is_erased {
         let message = "the operation was erased, and a state machine needs every operation: start the replicator with --executor none, \
                        and use a consumer, or run the state machine in a new cluster";
-        return Some(Failure::at(operation.index, message.to_owned()));
+        return Some(StateMachineFailure::at(operation.index, message.to_owned()));
     }
     outputs::is_withheld(version, operation).then(|| outputs::too_old(version, operation.index))
 }
@@ -423,15 +440,19 @@ fn applied(operation: LogOperation) -> AppliedOperation {
     }
 }
 
-/// An Apply stream on which the state machine has answered the hello with its position.
-struct Opened {
+/// An Apply stream on which the state machine has responded to the hello with its position.
+struct OpenedApplyStream {
     client: StateMachineClient<Channel>,
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
     position: ApplyPosition,
 }
 
-async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened, Failure> {
+async fn open(
+    url: &str,
+    node: NodeNumber,
+    cluster: ClusterId,
+) -> Result<OpenedApplyStream, StateMachineFailure> {
     let mut client = connect(url).await?;
     let (requests, outgoing) = mpsc::channel(MESSAGES_MAX);
     let hello = apply_request::Message::Hello(ApplyHello {
@@ -449,9 +470,9 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
     };
     let (responses, first) = match timeout(CONNECT_MAX, greeting).await {
         Ok(Ok(greeted)) => greeted,
-        Ok(Err(status)) => return Err(Failure::status(&status)),
+        Ok(Err(status)) => return Err(StateMachineFailure::status(&status)),
         Err(_) => {
-            return Err(Failure::new(format!(
+            return Err(StateMachineFailure::new(format!(
                 "no answer to Apply's hello within {CONNECT_MAX:?}"
             )));
         }
@@ -459,29 +480,31 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
     match first.and_then(|first| first.message) {
         Some(apply_response::Message::Position(position)) => {
             check(&position)?;
-            Ok(Opened {
+            Ok(OpenedApplyStream {
                 client,
                 requests,
                 responses,
                 position,
             })
         }
-        Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
-            Err(Failure::at(OperationIndex(index), first_line(&message)))
-        }
-        _ => Err(Failure::new("its first answer on Apply is not its position")),
+        Some(apply_response::Message::Failed(ApplyFailed { index, message })) => Err(
+            StateMachineFailure::at(OperationIndex(index), first_line(&message)),
+        ),
+        _ => Err(StateMachineFailure::new(
+            "its first answer on Apply is not its position",
+        )),
     }
 }
 
-fn check(position: &ApplyPosition) -> Result<(), Failure> {
+fn check(position: &ApplyPosition) -> Result<(), StateMachineFailure> {
     let version = position.protocol_version;
     if !(1..=PROTOCOL_VERSION).contains(&version) {
-        return Err(Failure::new(format!(
+        return Err(StateMachineFailure::new(format!(
             "it speaks version {version} of the service StateMachine, and this replicator versions 1 to {PROTOCOL_VERSION}"
         )));
     }
     if position.applied_index > 0 && position.cluster_id == 0 {
-        return Err(Failure::new(format!(
+        return Err(StateMachineFailure::new(format!(
             "it has operations up to {} in its state and does not say of which cluster: it has to store the hello's cluster_id \
              with them",
             position.applied_index
@@ -490,34 +513,40 @@ fn check(position: &ApplyPosition) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for a request that changes the mode while the state machine does not answer, such as a restore.
-async fn next_mode(requests: &mut mpsc::Receiver<ToMachine>) -> Next {
+/// Waits for a request that changes the mode while the state machine is unresponsive, such as a restore.
+async fn next_mode(requests: &mut mpsc::Receiver<StateMachineTaskRequest>) -> StateMachineTaskMode {
     loop {
         match requests.recv().await {
-            None => return Next::Stop,
-            Some(ToMachine::RestoreBegin(restore)) => return Next::Restore(restore),
-            Some(ToMachine::Reattach) => return Next::Apply,
-            Some(ToMachine::Refuse(_) | ToMachine::RestorePiece(_) | ToMachine::RestoreAbort(_)) => {}
+            None => return StateMachineTaskMode::Stop,
+            Some(StateMachineTaskRequest::RestoreBegin(restore)) => {
+                return StateMachineTaskMode::Restore(restore);
+            }
+            Some(StateMachineTaskRequest::Reattach) => return StateMachineTaskMode::Apply,
+            Some(
+                StateMachineTaskRequest::Reject(_)
+                | StateMachineTaskRequest::RestorePiece(_)
+                | StateMachineTaskRequest::RestoreAbort(_),
+            ) => {}
         }
     }
 }
 
-/// Refuses queries until the channel closes.
-async fn refuse_all(queries: &mut mpsc::Receiver<Query>) {
+/// Rejects queries until the channel closes.
+async fn reject_all(queries: &mut mpsc::Receiver<PendingExecutorQuery>) {
     while let Some(query) = queries.recv().await {
-        refuse_query(query);
+        reject_query(query);
     }
 }
 
-/// Passes a query on. The answer reflects all operations that were executed when the query arrived.
-async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
+/// Passes a query on. The response reflects all operations that were executed when the query arrived.
+async fn forward_query(mut client: StateMachineClient<Channel>, query: PendingExecutorQuery) {
     let executed = query.executed;
     let asking = client.query(StateMachineQueryRequest {
         query: query.text.clone(),
     });
     let result = match timeout(QUERY_MAX, asking).await {
         // The application has restarted since then, and has not caught up.
-        Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => Err(refusal(
+        Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => Err(rejection(
             QueryRejectionKind::Busy,
             format!(
                 "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
@@ -527,7 +556,7 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
         )),
         Ok(Ok(response)) => match response.into_inner().result {
             result if result.len() <= RESULT_BYTES_MAX => Ok(result),
-            result => Err(refusal(
+            result => Err(rejection(
                 QueryRejectionKind::TooLong,
                 format!(
                     "the result has {} bytes, but a result may have at most {RESULT_BYTES_MAX}",
@@ -535,21 +564,21 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
                 ),
             )),
         },
-        Ok(Err(status)) => Err(refused(&status)),
-        Err(_) => Err(refusal(
+        Ok(Err(status)) => Err(rejected(&status)),
+        Err(_) => Err(rejection(
             QueryRejectionKind::Busy,
             format!("the state machine did not answer the query within {QUERY_MAX:?}: try again later"),
         )),
     };
-    query.answer(result);
+    query.respond(result);
 }
 
-fn refused(status: &Status) -> ExecutorQueryRejection {
+fn rejected(status: &Status) -> ExecutorQueryRejection {
     let message = first_line(status.message());
     match status.code() {
-        Code::InvalidArgument => refusal(QueryRejectionKind::Invalid, message),
-        Code::OutOfRange | Code::NotFound => refusal(QueryRejectionKind::OutOfRange, message),
-        code => refusal(
+        Code::InvalidArgument => rejection(QueryRejectionKind::Invalid, message),
+        Code::OutOfRange | Code::NotFound => rejection(QueryRejectionKind::OutOfRange, message),
+        code => rejection(
             QueryRejectionKind::Busy,
             format!("the state machine could not answer the query: {code}: {message}"),
         ),

@@ -20,13 +20,13 @@ use tonic::transport::Channel;
 use super::first_line;
 
 /// A copy fails if no data arrives for this long.
-const SILENCE_MAX: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Pause after a copy that failed, before the core may request another.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// A copy on disk, positioned at its beginning. The file is deleted with its last handle.
 #[derive(Debug)]
-pub struct Spool {
+pub struct SnapshotSpoolFile {
     /// The open file.
     pub file: File,
     /// How much of it belongs to the copy.
@@ -35,37 +35,37 @@ pub struct Spool {
 
 /// The copy that was requested last.
 #[derive(Debug, Default)]
-pub(super) enum Copying {
+pub(super) enum SnapshotCopyJob {
     #[default]
     None,
     /// Starts once all operations that were sent are applied, so that the last operation in the copy is
     /// known.
     Requested,
-    UnderWay {
+    InProgress {
         /// Resolves once the state machine has named the last operation in the copy; absent after that.
         begins: Option<oneshot::Receiver<()>>,
-        reading: JoinHandle<anyhow::Result<Spool>>,
+        reading: JoinHandle<anyhow::Result<SnapshotSpoolFile>>,
     },
     /// The copy has failed, and the pause lasts until this time.
     Failed(Instant),
 }
 
 /// Progress of a copy.
-pub(super) enum Copied {
+pub(super) enum SnapshotCopyEvent {
     /// Operations may be sent again.
     Begun,
-    Complete(Spool),
+    Complete(SnapshotSpoolFile),
     /// Operations may be sent again. The pause begins.
     Failed(String),
     /// The pause has ended.
-    GivenUp,
+    Abandoned,
 }
 
-impl Copying {
+impl SnapshotCopyJob {
     pub(super) fn allows_operations(&self) -> bool {
         matches!(
             self,
-            Self::None | Self::UnderWay { begins: None, .. } | Self::Failed(_)
+            Self::None | Self::InProgress { begins: None, .. } | Self::Failed(_)
         )
     }
 
@@ -79,7 +79,7 @@ impl Copying {
         if let Self::Requested = self {
             let (begun, begins) = oneshot::channel();
             let copying = spool(client.clone(), applied, directory.to_owned(), begun);
-            *self = Self::UnderWay {
+            *self = Self::InProgress {
                 begins: Some(begins),
                 reading: tokio::spawn(copying),
             };
@@ -87,13 +87,13 @@ impl Copying {
     }
 
     /// Waits for the next progress of the copy.
-    pub(super) async fn progress(&mut self) -> Copied {
+    pub(super) async fn progress(&mut self) -> SnapshotCopyEvent {
         let (begins, reading) = match self {
-            Self::UnderWay { begins, reading } => (begins, reading),
+            Self::InProgress { begins, reading } => (begins, reading),
             Self::Failed(until) => {
                 sleep_until(*until).await;
                 *self = Self::None;
-                return Copied::GivenUp;
+                return SnapshotCopyEvent::Abandoned;
             }
             Self::None | Self::Requested => return pending().await,
         };
@@ -101,26 +101,26 @@ impl Copying {
             let has_begun = beginning.await.is_ok();
             *begins = None;
             if has_begun {
-                return Copied::Begun;
+                return SnapshotCopyEvent::Begun;
             }
         }
         let ended = reading.await;
         match ended.unwrap_or_else(|error| Err(error.into())) {
             Ok(spool) => {
                 *self = Self::None;
-                Copied::Complete(spool)
+                SnapshotCopyEvent::Complete(spool)
             }
             Err(why) => {
                 *self = Self::Failed(Instant::now() + RETRY);
-                Copied::Failed(first_line(&why.to_string()))
+                SnapshotCopyEvent::Failed(first_line(&why.to_string()))
             }
         }
     }
 }
 
-impl Drop for Copying {
+impl Drop for SnapshotCopyJob {
     fn drop(&mut self) {
-        if let Self::UnderWay { reading, .. } = self {
+        if let Self::InProgress { reading, .. } = self {
             reading.abort();
         }
     }
@@ -132,19 +132,19 @@ async fn spool(
     applied: OperationIndex,
     directory: PathBuf,
     begun: oneshot::Sender<()>,
-) -> anyhow::Result<Spool> {
-    let silent = |_| anyhow!("nothing came for {SILENCE_MAX:?}");
-    let refused = |status: tonic::Status| anyhow!("{}: {}", status.code(), first_line(status.message()));
+) -> anyhow::Result<SnapshotSpoolFile> {
+    let silent = |_| anyhow!("nothing came for {IDLE_TIMEOUT:?}");
+    let rejected = |status: tonic::Status| anyhow!("{}: {}", status.code(), first_line(status.message()));
     let asking = client.snapshot(StateMachineSnapshotRequest {});
-    let response = timeout(SILENCE_MAX, asking).await.map_err(silent)?;
-    let mut pieces = response.map_err(refused)?.into_inner();
+    let response = timeout(IDLE_TIMEOUT, asking).await.map_err(silent)?;
+    let mut pieces = response.map_err(rejected)?.into_inner();
     let failed = |error: std::io::Error| anyhow!("cannot write it in {}: {error}", directory.display());
     let mut file: Option<AsyncFile> = None;
     let mut begun = Some(begun);
     let mut bytes = 0_u64;
     loop {
-        let piece = timeout(SILENCE_MAX, pieces.message()).await.map_err(silent)?;
-        let Some(piece) = piece.map_err(refused)? else {
+        let piece = timeout(IDLE_TIMEOUT, pieces.message()).await.map_err(silent)?;
+        let Some(piece) = piece.map_err(rejected)? else {
             break;
         };
         if let Some(begun) = begun.take() {
@@ -172,5 +172,5 @@ async fn spool(
     file.sync_data().await.map_err(failed)?;
     file.rewind().await.map_err(failed)?;
     let file = file.into_std().await;
-    Ok(Spool { file, bytes })
+    Ok(SnapshotSpoolFile { file, bytes })
 }

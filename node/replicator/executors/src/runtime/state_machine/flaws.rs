@@ -3,13 +3,13 @@
 use raftlog_proto::v1::ApplyPosition;
 use tracing::warn;
 
-use super::StateMachine;
+use super::StateMachineExecutor;
 
 /// The limits of the protocol for dropped fields.
 const DROPPED_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
 
-impl StateMachine {
+impl StateMachineExecutor {
     pub(super) fn report_flaws(&self, position: &ApplyPosition) {
         self.report_dropped(&position.dropped_fields);
         let differing = if position.results_may_differ {
@@ -24,7 +24,7 @@ impl StateMachine {
         let names: Vec<String> = fields
             .iter()
             .take(DROPPED_MAX)
-            .map(|field| plain(field))
+            .map(|field| shell_safe(field))
             .collect();
         let is_new = self
             .status
@@ -59,7 +59,7 @@ impl StateMachine {
 }
 
 /// Makes the name of a field safe for a shell, because it appears in commands that users copy.
-fn plain(field: &str) -> String {
+fn shell_safe(field: &str) -> String {
     let mut name = field.replace(|it: char| !it.is_ascii_alphanumeric() && !".-".contains(it), "_");
     name.truncate(NAME_BYTES_MAX);
     name

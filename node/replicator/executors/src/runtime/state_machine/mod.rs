@@ -27,16 +27,16 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tracing::{info, warn};
 
-use crate::effect::{ExecutorEvent, Restore};
-use crate::runtime::held_runs::Run;
-use crate::runtime::link::Link;
-use crate::runtime::query::{Query, refusal};
-use crate::runtime::result_hashes::ResultHashes;
-use crate::runtime::results::Results;
+use crate::effect::{ExecutorEvent, SnapshotToRestore};
+use crate::runtime::link::ExecutorTaskLink;
+use crate::runtime::query::{PendingExecutorQuery, rejection};
+use crate::runtime::result_hashes::ResultHashCache;
+use crate::runtime::results::ExecutionResultCache;
+use crate::runtime::run_tracker::RevocableOperationRun;
 
-pub use copy::Spool;
+pub use copy::SnapshotSpoolFile;
 
-/// Timeout for connecting, and for the answer to the hello.
+/// Timeout for connecting, and for the response to the hello.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The first wait after a failure, approximately. Each further wait is twice as long.
 const WAIT_FIRST: Duration = Duration::from_millis(100);
@@ -49,20 +49,20 @@ const WINDOW_BYTES: u32 = 4 << 20;
 
 /// Requests of the core.
 #[derive(Debug)]
-pub(crate) enum ToMachine {
+pub(crate) enum StateMachineTaskRequest {
     /// Connect again.
     Reattach,
     /// Reject the state machine, whose state does not fit the log, for this reason.
-    Refuse(String),
-    RestoreBegin(Restore),
+    Reject(String),
+    RestoreBegin(SnapshotToRestore),
     RestorePiece(Bytes),
     RestoreAbort(u64),
 }
 
 /// Work for a connected state machine. One queue keeps the order, so that a copy is made after the operation that the core has chosen.
 #[derive(Debug)]
-pub(crate) enum Work {
-    Apply(Run),
+pub(crate) enum StateMachineWork {
+    Apply(RevocableOperationRun),
     Copy,
     /// Fetch the outputs after this number.
     Outputs(u64),
@@ -70,7 +70,7 @@ pub(crate) enum Work {
 
 /// Reports to the driver.
 #[derive(Debug)]
-pub(crate) enum FromMachine {
+pub(crate) enum StateMachineTaskEvent {
     /// An event that is passed to the core unchanged.
     Event(ExecutorEvent),
     Attached {
@@ -84,7 +84,7 @@ pub(crate) enum FromMachine {
         /// The number of its newest output.
         last_output: u64,
         /// Takes work until the state machine is detached.
-        work: mpsc::Sender<Work>,
+        work: mpsc::Sender<StateMachineWork>,
     },
     Executed {
         through: OperationIndex,
@@ -93,32 +93,32 @@ pub(crate) enum FromMachine {
         /// The number of its newest output.
         last_output: u64,
     },
-    Copied(Option<Spool>),
+    Copied(Option<SnapshotSpoolFile>),
 }
 
-/// The driver's side.
+/// The driver's end of the channels to the task.
 #[derive(Debug)]
-pub(crate) struct Machine {
-    pub(crate) to: mpsc::Sender<ToMachine>,
-    pub(crate) from: mpsc::Receiver<FromMachine>,
+pub(crate) struct StateMachineTaskHandle {
+    pub(crate) to: mpsc::Sender<StateMachineTaskRequest>,
+    pub(crate) from: mpsc::Receiver<StateMachineTaskEvent>,
     /// The queue of the latest connection.
-    pub(crate) work: Option<mpsc::Sender<Work>>,
+    pub(crate) work: Option<mpsc::Sender<StateMachineWork>>,
 }
 
-pub(crate) struct StateMachine {
+pub(crate) struct StateMachineExecutor {
     node: NodeNumber,
     url: String,
     /// The directory for copies of the state.
     directory: PathBuf,
     /// The capacity of the queue for runs, which is more than the core hands out.
     runs_max: usize,
-    requests: mpsc::Receiver<ToMachine>,
-    reports: mpsc::Sender<FromMachine>,
-    queries: mpsc::Receiver<Query>,
+    requests: mpsc::Receiver<StateMachineTaskRequest>,
+    reports: mpsc::Sender<StateMachineTaskEvent>,
+    queries: mpsc::Receiver<PendingExecutorQuery>,
     cluster: watch::Receiver<Option<ClusterId>>,
     status: watch::Sender<ExecutorStatus>,
-    results: Results,
-    hashes: ResultHashes,
+    results: ExecutionResultCache,
+    hashes: ResultHashCache,
     /// The status names an operation whose result has changed.
     has_changed_result: bool,
     /// Consecutive failures.
@@ -128,26 +128,26 @@ pub(crate) struct StateMachine {
 }
 
 /// The next mode of the task.
-enum Next {
+enum StateMachineTaskMode {
     /// Connect, and have operations applied.
     Apply,
-    Restore(Restore),
+    Restore(SnapshotToRestore),
     /// Wait after a failure, and connect again.
-    Wait(Failure),
+    Wait(StateMachineFailure),
     /// The process stops.
     Stop,
 }
 
 /// Why the state machine cannot be used.
 #[derive(Debug)]
-struct Failure {
+struct StateMachineFailure {
     /// The operation that failed; 0 where no single operation did.
     index: OperationIndex,
     message: String,
     kind: ExecutorFailureKind,
 }
 
-impl Failure {
+impl StateMachineFailure {
     fn new(message: impl Into<String>) -> Self {
         Self::at(OperationIndex(0), message.into())
     }
@@ -173,16 +173,16 @@ impl Failure {
     }
 }
 
-impl StateMachine {
+impl StateMachineExecutor {
     /// The task, and the driver's side of it.
     pub(crate) fn new(
-        link: Link,
+        link: ExecutorTaskLink,
         url: String,
         directory: PathBuf,
         runs_max: usize,
-        results: Results,
-        hashes: ResultHashes,
-    ) -> (Self, Machine) {
+        results: ExecutionResultCache,
+        hashes: ResultHashCache,
+    ) -> (Self, StateMachineTaskHandle) {
         let (to, requests) = mpsc::channel(MESSAGES_MAX);
         let (reports, from) = mpsc::channel(MESSAGES_MAX);
         let machine = Self {
@@ -201,24 +201,24 @@ impl StateMachine {
             failures: 0,
             last_sent: OperationIndex(0),
         };
-        (machine, Machine { to, from, work: None })
+        (machine, StateMachineTaskHandle { to, from, work: None })
     }
 
     /// Runs until the driver ends.
     pub(crate) async fn run(mut self) {
-        let mut next = Next::Apply;
+        let mut next = StateMachineTaskMode::Apply;
         loop {
             next = match next {
-                Next::Apply => self.apply().await,
-                Next::Restore(restore) => self.restore(restore).await,
-                Next::Wait(failure) => self.wait(failure).await,
-                Next::Stop => return,
+                StateMachineTaskMode::Apply => self.apply().await,
+                StateMachineTaskMode::Restore(restore) => self.restore(restore).await,
+                StateMachineTaskMode::Wait(failure) => self.wait(failure).await,
+                StateMachineTaskMode::Stop => return,
             };
         }
     }
 
     /// Waits, longer after each consecutive failure. Only the first of them is logged.
-    async fn wait(&mut self, failure: Failure) -> Next {
+    async fn wait(&mut self, failure: StateMachineFailure) -> StateMachineTaskMode {
         if self.failures == 0 {
             warn!(
                 index = (failure.index > OperationIndex(0)).then_some(failure.index.0),
@@ -244,13 +244,13 @@ impl StateMachine {
         let until = Instant::now() + jitter(wait, rand::random());
         loop {
             tokio::select! {
-                () = sleep_until(until) => return Next::Apply,
+                () = sleep_until(until) => return StateMachineTaskMode::Apply,
                 request = self.requests.recv() => match request {
-                    None => return Next::Stop,
-                    Some(ToMachine::RestoreBegin(restore)) => return Next::Restore(restore),
+                    None => return StateMachineTaskMode::Stop,
+                    Some(StateMachineTaskRequest::RestoreBegin(restore)) => return StateMachineTaskMode::Restore(restore),
                     Some(_) => {}
                 },
-                Some(query) = self.queries.recv() => refuse_query(query),
+                Some(query) = self.queries.recv() => reject_query(query),
             }
         }
     }
@@ -283,13 +283,17 @@ impl StateMachine {
         self.status.send_modify(|status| status.restore = restore);
     }
 
-    async fn report(&self, message: FromMachine) -> Result<(), Next> {
-        self.reports.send(message).await.map_err(|_| Next::Stop)
+    async fn report(&self, message: StateMachineTaskEvent) -> Result<(), StateMachineTaskMode> {
+        self.reports
+            .send(message)
+            .await
+            .map_err(|_| StateMachineTaskMode::Stop)
     }
 }
 
-async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
-    let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| Failure::new(root_cause(&error)))?;
+async fn connect(url: &str) -> Result<StateMachineClient<Channel>, StateMachineFailure> {
+    let endpoint = Endpoint::from_shared(url.to_owned())
+        .map_err(|error| StateMachineFailure::new(root_cause(&error)))?;
     let endpoint = endpoint
         .connect_timeout(CONNECT_MAX)
         .tcp_nodelay(true)
@@ -299,28 +303,32 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
         Ok(Ok(channel)) => channel,
         Ok(Err(error)) => {
             let why = with_hidden_socket_hint(root_cause(&error), url);
-            return Err(Failure::no_connection(&format!(": {why}")));
+            return Err(StateMachineFailure::no_connection(&format!(": {why}")));
         }
-        Err(_) => return Err(Failure::no_connection(&format!(" within {CONNECT_MAX:?}"))),
+        Err(_) => {
+            return Err(StateMachineFailure::no_connection(&format!(
+                " within {CONNECT_MAX:?}"
+            )));
+        }
     };
     Ok(StateMachineClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
-fn described(url: &str, failure: &Failure) -> String {
-    let Failure { index, message, .. } = failure;
+fn described(url: &str, failure: &StateMachineFailure) -> String {
+    let StateMachineFailure { index, message, .. } = failure;
     match index {
         OperationIndex(0) => format!("the state machine at {url} takes no operations: {message}"),
         index => format!("the state machine at {url} fails at operation {index}: {message}"),
     }
 }
 
-/// Refuses a query at once: another node may answer before this state machine is back.
-fn refuse_query(query: Query) {
+/// Rejects a query at once: another node may serve it before this state machine is back.
+fn reject_query(query: PendingExecutorQuery) {
     let why =
         "the state machine of this node is not connected: ask another node, or try again later".to_owned();
-    query.answer(Err(refusal(QueryRejectionKind::Busy, why)));
+    query.respond(Err(rejection(QueryRejectionKind::Busy, why)));
 }
 
 /// The first line of a message from a user's application, for log lines and statuses.
@@ -339,7 +347,7 @@ mod tests {
 
     #[test]
     fn failure_to_connect_has_its_kind_and_the_words_that_released_raftctl_matches() {
-        let failure = Failure::no_connection(": refused");
+        let failure = StateMachineFailure::no_connection(": refused");
         assert_eq!(
             (failure.index, failure.kind),
             (OperationIndex(0), ExecutorFailureKind::Unreachable)

@@ -9,7 +9,7 @@ use raftlog_replicate_log::{LogOperation, OutputBatch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use super::{Failure, first_line};
+use super::{StateMachineFailure, first_line};
 
 /// The first version with outputs.
 pub(super) const VERSION: u32 = 3;
@@ -28,12 +28,12 @@ pub(super) fn is_withheld(version: u32, operation: &LogOperation) -> bool {
 }
 
 /// The failure at an operation that is withheld.
-pub(super) fn too_old(version: u32, index: OperationIndex) -> Failure {
+pub(super) fn too_old(version: u32, index: OperationIndex) -> StateMachineFailure {
     let message = format!(
         "the operation is an output, which needs version {VERSION} of the service StateMachine, and it speaks version {version}: run \
          a state machine that supports outputs"
     );
-    Failure::at(index, message)
+    StateMachineFailure::at(index, message)
 }
 
 /// Fetches the outputs that follow the number `after`. The error is one line.

@@ -12,22 +12,25 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::{Failure, FromMachine, Next, StateMachine, ToMachine, connect, refuse_query};
-use crate::effect::{ExecutorEvent, Restore};
+use super::{
+    StateMachineExecutor, StateMachineFailure, StateMachineTaskEvent, StateMachineTaskMode,
+    StateMachineTaskRequest, connect, reject_query,
+};
+use crate::effect::{ExecutorEvent, SnapshotToRestore};
 
 /// The longest piece in one message.
 const PIECE_BYTES: usize = 1 << 20;
 /// Pieces that wait for flow control.
 const PIECES_MAX: usize = 1;
 
-impl StateMachine {
-    /// Passes pieces on until the state machine answers, and reports the result. Ends early where the driver
-    /// stops, aborts the restore or begins another.
-    pub(super) async fn restore(&mut self, snapshot: Restore) -> Next {
+impl StateMachineExecutor {
+    /// Forwards pieces until the state machine responds, and reports the result. Ends early if the driver stops, aborts the restore or
+    /// begins another.
+    pub(super) async fn restore(&mut self, snapshot: SnapshotToRestore) -> StateMachineTaskMode {
         let restore = snapshot.id;
         self.last_sent = self.last_sent.max(snapshot.position.index);
         self.hashes.restored(snapshot.position.index);
-        let result = match self.pass_on(snapshot).await {
+        let result = match self.forward_snapshot(snapshot).await {
             Ok(result) => result,
             Err(next) => {
                 self.restore_status(None);
@@ -40,7 +43,7 @@ impl StateMachine {
             .copied()
             .map_err(|failure| anyhow!(failure.message.clone()));
         if let Err(stop) = self
-            .report(FromMachine::Event(ExecutorEvent::Restored {
+            .report(StateMachineTaskEvent::Event(ExecutorEvent::Restored {
                 restore,
                 result: reported,
             }))
@@ -51,17 +54,20 @@ impl StateMachine {
         match result {
             Ok(()) => {
                 self.clear_failure();
-                Next::Apply
+                StateMachineTaskMode::Apply
             }
-            Err(failure) => Next::Wait(failure),
+            Err(failure) => StateMachineTaskMode::Wait(failure),
         }
     }
 
-    async fn pass_on(&mut self, snapshot: Restore) -> Result<Result<(), Failure>, Next> {
+    async fn forward_snapshot(
+        &mut self,
+        snapshot: SnapshotToRestore,
+    ) -> Result<Result<(), StateMachineFailure>, StateMachineTaskMode> {
         let (pieces, outgoing) = mpsc::channel(PIECES_MAX);
         let mut pieces = Some(pieces);
         let url = self.url.clone();
-        let mut answer = pin!(send(url, header(&snapshot), outgoing));
+        let mut response = pin!(send(url, header(&snapshot), outgoing));
         let mut progress = RestoreProgress {
             index: snapshot.position.index.0,
             received_bytes: 0,
@@ -74,21 +80,21 @@ impl StateMachine {
                 pieces = None;
             }
             let request = tokio::select! {
-                result = &mut answer => return Ok(result),
-                request = self.requests.recv() => request.ok_or(Next::Stop)?,
+                result = &mut response => return Ok(result),
+                request = self.requests.recv() => request.ok_or(StateMachineTaskMode::Stop)?,
                 Some(query) = self.queries.recv() => {
-                    refuse_query(query);
+                    reject_query(query);
                     continue;
                 }
             };
             match request {
-                ToMachine::RestorePiece(data) => {
+                StateMachineTaskRequest::RestorePiece(data) => {
                     let bytes = data.len();
                     for piece in split(data) {
                         let Some(pieces) = &pieces else { continue };
                         tokio::select! {
-                            result = &mut answer => return Ok(result),
-                            // Fails where the call has ended, and then it has an answer.
+                            result = &mut response => return Ok(result),
+                            // Fails where the call has ended, and then it has a response.
                             _ = pieces.send(piece) => {}
                         }
                     }
@@ -98,11 +104,17 @@ impl StateMachine {
                         restore: snapshot.id,
                         bytes,
                     };
-                    self.report(FromMachine::Event(taken)).await?;
+                    self.report(StateMachineTaskEvent::Event(taken)).await?;
                 }
-                ToMachine::RestoreAbort(restore) if restore == snapshot.id => return Err(Next::Apply),
-                ToMachine::RestoreBegin(restore) => return Err(Next::Restore(restore)),
-                ToMachine::RestoreAbort(_) | ToMachine::Reattach | ToMachine::Refuse(_) => {}
+                StateMachineTaskRequest::RestoreAbort(restore) if restore == snapshot.id => {
+                    return Err(StateMachineTaskMode::Apply);
+                }
+                StateMachineTaskRequest::RestoreBegin(restore) => {
+                    return Err(StateMachineTaskMode::Restore(restore));
+                }
+                StateMachineTaskRequest::RestoreAbort(_)
+                | StateMachineTaskRequest::Reattach
+                | StateMachineTaskRequest::Reject(_) => {}
             }
         }
     }
@@ -117,7 +129,7 @@ fn split(mut data: Bytes) -> impl Iterator<Item = RestoreRequest> {
     })
 }
 
-fn header(snapshot: &Restore) -> RestoreRequest {
+fn header(snapshot: &SnapshotToRestore) -> RestoreRequest {
     let header = RestoreHeader {
         applied_index: snapshot.position.index.0,
         cluster_id: snapshot.cluster.map_or(0, ClusterId::get),
@@ -133,7 +145,7 @@ async fn send(
     url: String,
     header: RestoreRequest,
     mut pieces: mpsc::Receiver<RestoreRequest>,
-) -> Result<(), Failure> {
+) -> Result<(), StateMachineFailure> {
     let mut client: StateMachineClient<Channel> = connect(&url).await?;
     let (requests, outgoing) = mpsc::channel(PIECES_MAX);
     let call = client.restore(ReceiverStream::new(outgoing));
@@ -145,12 +157,12 @@ async fn send(
             }
             next = pieces.recv().await;
         }
-        // Ends the stream; the answer follows.
+        // Ends the stream; the response follows.
         drop(requests);
         pending::<()>().await;
     };
     tokio::select! {
-        restored = call => restored.map(|_| ()).map_err(|status| Failure::status(&status)),
+        restored = call => restored.map(|_| ()).map_err(|status| StateMachineFailure::status(&status)),
         () = feed => unreachable!("the answer ends the call"),
     }
 }

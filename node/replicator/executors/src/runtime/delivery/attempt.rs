@@ -11,11 +11,11 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_trace::TraceContext;
 use tokio::time::Instant;
 
-use super::CallMetrics;
+use super::DeliveryExecutorMetrics;
 use crate::runtime::spans;
 
-/// A [`Call`] that owns its operations.
-pub(super) struct Attempt {
+/// A [`DeliveryCall`] that owns its operations.
+pub(super) struct ExecutionAttempt {
     pub(super) node: NodeNumber,
     pub(super) cluster: Option<ClusterId>,
     pub(super) operations: Vec<LogOperation>,
@@ -26,11 +26,11 @@ pub(super) struct Attempt {
     pub(super) timeout: Duration,
 }
 
-impl Attempt {
+impl ExecutionAttempt {
     pub(super) async fn make(
         &self,
         endpoint: &mut impl DeliveryEndpoint,
-        metrics: &CallMetrics,
+        metrics: &DeliveryExecutorMetrics,
     ) -> AttemptOutcomes {
         let Some(cluster) = self.cluster else {
             return AttemptOutcomes::Whole(Err(DeliveryFailure::unsent(
@@ -61,19 +61,19 @@ impl Attempt {
             timeout: self.timeout,
         };
         let begin = Instant::now();
-        let answer = endpoint.attempt(&call).await;
+        let response = endpoint.attempt(&call).await;
         metrics.seconds.observe(begin.elapsed().as_secs_f64());
-        metrics.failures.inc_by(u64::from(answer.has_failure()));
+        metrics.failures.inc_by(u64::from(response.has_failure()));
         for (position, span) in spans.into_iter().enumerate() {
             let Some(mut span) = span else { continue };
             span.number("raftlog.attempt", self.number);
-            match answer.of(position) {
+            match response.of(position) {
                 Some(Ok(_)) => span.succeed(),
                 Some(Err(failed)) => span.fail(&failed.why),
                 None => span.fail("the attempt ended before this operation"),
             }
         }
-        answer
+        response
     }
 }
 

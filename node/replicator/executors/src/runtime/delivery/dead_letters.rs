@@ -1,4 +1,4 @@
-//! Operations that were given up, recorded as lines of JSON in files of bounded size in the data directory.
+//! Skipped operations, recorded as lines of JSON in files of bounded size in the data directory.
 //!
 //! There are two files, each of half the size: the newer file replaces the older file when it is full. A
 //! letter is on disk before its operation counts as executed, so after a crash in between the operation may
@@ -24,7 +24,7 @@ const OLD_FILE: &str = "dead-letters.old.jsonl";
 const FILES: u64 = 2;
 
 #[derive(Debug, Serialize)]
-struct Letter<'a> {
+struct DeadLetterRecord<'a> {
     index: u64,
     term: u64,
     attempts: u64,
@@ -34,11 +34,11 @@ struct Letter<'a> {
     operation: String,
     /// Absent for an operation from before feature level 3.
     #[serde(flatten)]
-    attributes: Option<LetterAttributes<'a>>,
+    attributes: Option<DeadLetterAttributes<'a>>,
 }
 
 #[derive(Debug, Serialize)]
-struct LetterAttributes<'a> {
+struct DeadLetterAttributes<'a> {
     subject: &'a str,
     headers: BTreeMap<&'a str, &'a str>,
     /// RFC 3339; `null` beyond the year 9999.
@@ -47,7 +47,7 @@ struct LetterAttributes<'a> {
     submission_continues: bool,
 }
 
-impl<'a> LetterAttributes<'a> {
+impl<'a> DeadLetterAttributes<'a> {
     fn of(attributes: &'a Attributes) -> Self {
         Self {
             subject: attributes.envelope.subject(),
@@ -60,7 +60,7 @@ impl<'a> LetterAttributes<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct DeadLetters {
+pub(crate) struct DeadLetterFiles {
     directory: PathBuf,
     file_bytes_max: u64,
     file: File,
@@ -73,7 +73,7 @@ pub fn has_dead_letters(directory: &Path) -> bool {
     [FILE, OLD_FILE].iter().any(has_letters)
 }
 
-impl DeadLetters {
+impl DeadLetterFiles {
     /// Opens the files in a directory. A line that a crash cut off is dropped, as its operation does not count
     /// as executed. The last whole line is written again: if its fsync failed, the page cache still shows it,
     /// but no later fsync would write it to disk.
@@ -107,13 +107,13 @@ impl DeadLetters {
         attempts: u64,
         error: &str,
     ) -> io::Result<bool> {
-        let letter = Letter {
+        let letter = DeadLetterRecord {
             index: operation.index.0,
             term: operation.term.0,
             attempts,
             error,
             operation: STANDARD.encode(&operation.data),
-            attributes: operation.attributes.as_ref().map(LetterAttributes::of),
+            attributes: operation.attributes.as_ref().map(DeadLetterAttributes::of),
         };
         let mut line = serde_json::to_vec(&letter)?;
         line.push(b'\n');
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn users_may_remove_the_file_at_any_time() {
         let directory = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
+        let mut letters = DeadLetterFiles::open(directory.path(), BYTES_MIN).unwrap();
         letters.record(&operation(1, 1), 1, "no").unwrap();
         fs::rename(directory.path().join(FILE), directory.path().join("handled")).unwrap();
         letters.record(&operation(2, 1), 1, "no").unwrap();
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_letter_has_the_operation_and_the_reason() {
         let directory = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
+        let mut letters = DeadLetterFiles::open(directory.path(), BYTES_MIN).unwrap();
         let error = "410 Gone: \"no\"\nmore";
         letters.record(&operation(4, 3), 2, error).unwrap();
         let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn both_files_stay_within_the_limit_by_deleting_the_oldest_letters() {
         let directory = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
+        let mut letters = DeadLetterFiles::open(directory.path(), BYTES_MIN).unwrap();
         for index in 1..=40 {
             let deletes_oldest = letters.record(&operation(index, 300_000), 1, "no").unwrap();
             assert_eq!(deletes_oldest, index > 10 && index % 5 == 1, "{index}");
@@ -289,7 +289,7 @@ mod tests {
         for (left, index) in [("", 1), ("{\"index\":2,\"ter", 2), (&"x".repeat(200_000), 3)] {
             let before = fs::read_to_string(directory.path().join(FILE)).unwrap_or_default();
             fs::write(directory.path().join(FILE), before + left).unwrap();
-            let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
+            let mut letters = DeadLetterFiles::open(directory.path(), BYTES_MIN).unwrap();
             letters.record(&operation(index, 1), 1, "no").unwrap();
         }
         assert_eq!(indexes(directory.path(), FILE), [1, 2, 3]);

@@ -9,34 +9,37 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::metrics::CallMetrics;
-use crate::scheduler::{self, Change, Failure, Notice, OnFailure, Report, Status};
+use super::metrics::DeliveryExecutorMetrics;
+use crate::scheduler::{
+    self, OnFailure, OperationFailure, SchedulerNotice, SchedulerParkingChange, SchedulerReport,
+    SchedulerStatus,
+};
 
 /// The minimum time between updates of the number of completed operations, and between log lines that may be as frequent as attempts.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Reporter {
+pub(super) struct SchedulerStatusReporter {
     node: NodeNumber,
     /// The endpoint or command, as log lines name it.
     endpoint: String,
     is_serial: bool,
     skips: bool,
     status: watch::Sender<ExecutorStatus>,
-    metrics: CallMetrics,
+    metrics: DeliveryExecutorMetrics,
     /// Operations that were executed or parked, and that the status does not count yet.
     completed: u64,
-    counts: Pace,
-    failures: Pace,
-    recoveries: Pace,
-    parkings: Pace,
+    counts: IntervalThrottle,
+    failures: IntervalThrottle,
+    recoveries: IntervalThrottle,
+    parkings: IntervalThrottle,
 }
 
 /// Lets something happen once in [`INTERVAL`].
-struct Pace {
+struct IntervalThrottle {
     next: Instant,
 }
 
-impl Pace {
+impl IntervalThrottle {
     fn new() -> Self {
         Self { next: Instant::now() }
     }
@@ -51,13 +54,13 @@ impl Pace {
     }
 }
 
-impl Reporter {
+impl SchedulerStatusReporter {
     pub(super) fn new(
         node: NodeNumber,
         endpoint: String,
-        config: &scheduler::Config,
+        config: &scheduler::SchedulerConfig,
         status: watch::Sender<ExecutorStatus>,
-        metrics: CallMetrics,
+        metrics: DeliveryExecutorMetrics,
     ) -> Self {
         Self {
             node,
@@ -67,26 +70,28 @@ impl Reporter {
             status,
             metrics,
             completed: 0,
-            counts: Pace::new(),
-            failures: Pace::new(),
-            recoveries: Pace::new(),
-            parkings: Pace::new(),
+            counts: IntervalThrottle::new(),
+            failures: IntervalThrottle::new(),
+            recoveries: IntervalThrottle::new(),
+            parkings: IntervalThrottle::new(),
         }
     }
 
-    /// When [`Reporter::show`] has more to show.
+    /// When [`SchedulerStatusReporter::show`] has more to show.
     pub(super) fn due(&self) -> Option<Instant> {
         (self.completed > 0).then_some(self.counts.next)
     }
 
-    pub(super) fn show(&mut self, now: Status<'_>, report: Option<&Report>) {
+    pub(super) fn show(&mut self, now: SchedulerStatus<'_>, report: Option<&SchedulerReport>) {
         let changes = report.map_or(&[][..], |report| &report.changes);
-        let count = |is_counted: fn(&&Change) -> bool| changes.iter().filter(is_counted).count() as u64;
-        let parked = count(|change| matches!(change, Change::Parked { .. }));
-        let executed = count(|change| matches!(change, Change::Executed(_)))
+        let count = |is_counted: fn(&&SchedulerParkingChange) -> bool| {
+            changes.iter().filter(is_counted).count() as u64
+        };
+        let parked = count(|change| matches!(change, SchedulerParkingChange::Parked { .. }));
+        let executed = count(|change| matches!(change, SchedulerParkingChange::Executed(_)))
             + report.map_or(0, |report| report.results.len() as u64);
         self.metrics.parked.inc_by(parked);
-        self.metrics.show(&now);
+        self.metrics.update(&now);
         self.show_failure(&now, executed > 0);
         self.show_parking_full(now.is_parking_full);
         // If operations complete in log order, the executed index counts them, and this count stays 0. The node relies on that: while it
@@ -101,7 +106,7 @@ impl Reporter {
         }
     }
 
-    fn show_failure(&mut self, now: &Status<'_>, has_executed: bool) {
+    fn show_failure(&mut self, now: &SchedulerStatus<'_>, has_executed: bool) {
         let failure = now.failure.map(|failure| {
             let kind = if failure.failed.kind.has_response() {
                 ExecutorFailureKind::Failed
@@ -164,7 +169,7 @@ impl Reporter {
 
     /// This replicator no longer executes.
     pub(super) fn clear(&mut self) {
-        self.metrics.show(&Status::default());
+        self.metrics.update(&SchedulerStatus::default());
         let completed = std::mem::take(&mut self.completed);
         self.status.send_modify(|status| {
             status.connected = true;
@@ -175,21 +180,21 @@ impl Reporter {
         });
     }
 
-    pub(super) fn note(&mut self, notice: &Notice, leader_term: Option<Term>) {
+    pub(super) fn note(&mut self, notice: &SchedulerNotice, leader_term: Option<Term>) {
         let node = self.node;
         let endpoint = &self.endpoint;
         let failure = match notice {
-            Notice::Halved => {
+            SchedulerNotice::Halved => {
                 self.metrics.halved.inc();
                 return;
             }
-            Notice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
-            Notice::Fails(failure)
-            | Notice::Stopped(failure)
-            | Notice::Skipped(failure)
-            | Notice::Parks(failure) => failure,
+            SchedulerNotice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
+            SchedulerNotice::Fails(failure)
+            | SchedulerNotice::Stopped(failure)
+            | SchedulerNotice::Skipped(failure)
+            | SchedulerNotice::Parks(failure) => failure,
         };
-        let Failure {
+        let OperationFailure {
             index,
             term,
             attempts,
@@ -197,15 +202,15 @@ impl Reporter {
         } = failure;
         let why = &failed.why;
         match notice {
-            Notice::Halved => {}
-            Notice::Fails(_) => warn!(
+            SchedulerNotice::Halved => {}
+            SchedulerNotice::Fails(_) => warn!(
                 index = index.0,
                 term = term.0,
                 attempts,
                 error = why,
                 "Node {node}: {endpoint} fails at operation {index}: {why}"
             ),
-            Notice::Stopped(_) => {
+            SchedulerNotice::Stopped(_) => {
                 let until = if leader_term.is_some() {
                     "transfer leadership, or start this replicator again"
                 } else {
@@ -220,7 +225,7 @@ impl Reporter {
                     "Node {node}: nothing more is executed: {endpoint} fails at operation {index}, attempt {attempts}: {why}; correct the cause, and {until}"
                 );
             }
-            Notice::Skipped(_) => {
+            SchedulerNotice::Skipped(_) => {
                 warn!(
                     index = index.0,
                     term = term.0,
@@ -237,7 +242,7 @@ impl Reporter {
                     status.skipped_operations = status.skipped_operations.saturating_add(1);
                 });
             }
-            Notice::Parks(_) => warn!(
+            SchedulerNotice::Parks(_) => warn!(
                 index = index.0,
                 term = term.0,
                 attempts,

@@ -4,10 +4,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use crate::scheduler::Status;
+use crate::scheduler::SchedulerStatus;
 
 raftlog_metrics::declare! {
-    pub(crate) struct CallMetrics {
+    pub(crate) struct DeliveryExecutorMetrics {
         /// Attempts at executing an operation, by the executors http and exec
         pub(super) attempts: Counter = "raft_replicator_attempts",
         /// Attempts that failed
@@ -33,8 +33,8 @@ raftlog_metrics::declare! {
     }
 }
 
-impl CallMetrics {
-    pub(super) fn show(&self, status: &Status<'_>) {
+impl DeliveryExecutorMetrics {
+    pub(super) fn update(&self, status: &SchedulerStatus<'_>) {
         self.running
             .set(i64::try_from(status.running).unwrap_or(i64::MAX));
         self.stopped.set(status.is_stopped.into());

@@ -1,4 +1,4 @@
-//! Reacts to the end of an attempt: retries, halving, giving up, and the decision to park.
+//! Handles the end of an attempt: retries, halving of batches, permanent failure, and the decision to park.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,26 +11,36 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::{Claim, Hold};
-use super::deliveries::{Beginning, Delivery, Failing, Phase, Role, Sequence};
-use super::policy::Next;
-use super::{AttemptId, Change, Effect, Failure, Notice, OnFailure, ParkedState, ParkedStatus, Scheduler};
+use super::backlog::{ClaimedOperation, HeldQueueState};
+use super::deliveries::{
+    AttemptSequence, AttemptStart, DeliveryPhase, DeliveryRetryState, DeliveryRole, ScheduledDelivery,
+};
+use super::policy::DeliveryRetryDecision;
+use super::{
+    AttemptId, DeliveryScheduler, OnFailure, OperationFailure, ParkedState, ParkedStatus, SchedulerEffect,
+    SchedulerNotice, SchedulerParkingChange,
+};
 
-/// An operation at the beginning of a full window holds it back once it has failed for this long. With a backlog, the window is always full.
-const HOLDS_BACK_AFTER: Duration = Duration::from_secs(1);
+/// An operation at the beginning of a full window counts as blocking it once it has failed for this long. With a backlog, the window is
+/// always full.
+const BLOCKS_WINDOW_AFTER: Duration = Duration::from_secs(1);
 
-impl Scheduler {
-    pub(super) fn answered(
+impl DeliveryScheduler {
+    pub(super) fn attempt_finished(
         &mut self,
         now: MonotonicTime,
         id: AttemptId,
-        answer: AttemptOutcomes,
+        response: AttemptOutcomes,
         random: f64,
     ) {
         let mut delivery = self.deliveries.remove(id);
-        assert_eq!(delivery.phase, Phase::Running, "only an attempt is answered");
+        assert_eq!(
+            delivery.phase,
+            DeliveryPhase::Running,
+            "only an attempt is answered"
+        );
         let count = delivery.claims.len();
-        let outcomes = match answer {
+        let outcomes = match response {
             AttemptOutcomes::Whole(Err(failed)) if count > 1 => {
                 return self.batch_failed(now, delivery, failed, random);
             }
@@ -42,7 +52,7 @@ impl Scheduler {
         let mut halves = std::mem::take(&mut delivery.halves);
         let is_complete = outcomes.len() >= count && outcomes.iter().all(Result::is_ok);
         if is_complete && let Some(next) = halves.pop() {
-            self.deliveries.insert(Delivery {
+            self.deliveries.insert(ScheduledDelivery {
                 halves: std::mem::take(&mut halves),
                 ..part_of(&delivery, next)
             });
@@ -51,13 +61,13 @@ impl Scheduler {
             self.backlog.release(&claim.key);
         }
         self.take_outcomes(now, delivery, outcomes, random);
-        self.hurry_suspects(now);
+        self.retry_suspects_now(now);
     }
 
     fn take_outcomes(
         &mut self,
         now: MonotonicTime,
-        mut delivery: Delivery,
+        mut delivery: ScheduledDelivery,
         outcomes: Vec<DeliveryOutcome>,
         random: f64,
     ) {
@@ -66,7 +76,7 @@ impl Scheduler {
         let mut outcomes = outcomes.into_iter();
         // Subjects with a failed operation. Their later operations are repeated after it, whatever their outcome.
         let mut failed_subjects = HashSet::new();
-        for (sequence, claim) in (delivery.last.sequence.0..).map(Sequence).zip(claims) {
+        for (sequence, claim) in (delivery.last.sequence.0..).map(AttemptSequence).zip(claims) {
             let index = claim.operation.index;
             let outcome = outcomes.next();
             let follows_failure = failed_subjects.contains(&claim.key);
@@ -79,15 +89,15 @@ impl Scheduler {
                 }
                 Some(Err(failed)) => {
                     let key = claim.key.clone();
-                    let last = Beginning {
+                    let last = AttemptStart {
                         sequence,
                         ..delivery.last
                     };
-                    let single = Delivery {
+                    let single = ScheduledDelivery {
                         first: delivery.first.filter(|_| is_single).or(Some(last)),
                         last,
                         failing: delivery.failing.take().filter(|_| is_single),
-                        ..Delivery::new(vec![claim], delivery.role)
+                        ..ScheduledDelivery::new(vec![claim], delivery.role)
                     };
                     self.operation_failed(now, single, failed, random);
                     if self.backlog.is_in(index, &key) {
@@ -98,42 +108,47 @@ impl Scheduler {
         }
     }
 
-    fn executed(&mut self, claim: &Claim, result: Option<Bytes>) {
+    fn executed(&mut self, claim: &ClaimedOperation, result: Option<Bytes>) {
         let index = claim.operation.index;
         match self.backlog.remove(index) {
             Some(_) => self.report.results.push((index, result)),
-            None => self.report.changes.push(Change::Executed(index)),
+            None => self.report.changes.push(SchedulerParkingChange::Executed(index)),
         }
         self.backlog.release(&claim.key);
     }
 
     /// Suspects that have failed before the latest success are tried again at once: either an outage is over, or they are to be parked.
-    fn hurry_suspects(&mut self, now: MonotonicTime) {
+    fn retry_suspects_now(&mut self, now: MonotonicTime) {
         while let Some((awaited, id)) = self.deliveries.first_awaiting_success()
             && awaited <= self.history.succeeded
         {
             let mut suspect = self.deliveries.remove(id);
             suspect.awaits_success = false;
-            if let (Phase::Due(due), Some(failing)) = (suspect.phase, &suspect.failing) {
+            if let (DeliveryPhase::Due(due), Some(failing)) = (suspect.phase, &suspect.failing) {
                 let earliest = failing.not_before.max(now);
                 plant!(self.config.planted, RetryAfterIgnored, let earliest = now);
-                suspect.phase = Phase::Due(due.min(earliest));
+                suspect.phase = DeliveryPhase::Due(due.min(earliest));
             }
             self.deliveries.insert(suspect);
         }
     }
 
-    /// The failures of a delivery, with one more.
-    fn count_failure(&self, now: MonotonicTime, delivery: &Delivery, failed: DeliveryFailure) -> Failing {
+    /// Returns the failure state of a delivery, including this failure.
+    fn count_failure(
+        &self,
+        now: MonotonicTime,
+        delivery: &ScheduledDelivery,
+        failed: DeliveryFailure,
+    ) -> DeliveryRetryState {
         let before = delivery.failing.as_ref();
         let attempts = before.map_or(0, |before| before.last.attempts);
         let counted = before.map_or(0, |before| before.counted);
         let first = &delivery.claims[0].operation;
-        Failing {
+        DeliveryRetryState {
             counted: counted + u64::from(failed.kind.is_counted()),
             next_sequence: self.history.next(),
             not_before: now + failed.kind.retry_after(),
-            last: Failure {
+            last: OperationFailure {
                 index: first.index,
                 term: first.term,
                 attempts: attempts + 1,
@@ -142,26 +157,31 @@ impl Scheduler {
         }
     }
 
-    fn next_after(&self, failing: &Failing, random: f64) -> Next {
-        let Failure { attempts, failed, .. } = &failing.last;
+    fn next_after(&self, failing: &DeliveryRetryState, random: f64) -> DeliveryRetryDecision {
+        let OperationFailure { attempts, failed, .. } = &failing.last;
         self.config
             .policy
             .after(failed.kind, *attempts, failing.counted, random)
     }
 
-    /// Whether the delivery has failed often enough, or held back the window for long enough, to become a suspect.
-    fn is_suspicious(&self, now: MonotonicTime, delivery: &Delivery, failing: &Failing) -> bool {
+    /// Whether the delivery has failed often enough, or blocked the window for long enough, to become a suspect.
+    fn is_suspicious(
+        &self,
+        now: MonotonicTime,
+        delivery: &ScheduledDelivery,
+        failing: &DeliveryRetryState,
+    ) -> bool {
         let lasts = delivery
             .first
-            .is_some_and(|first| now - first.time >= HOLDS_BACK_AFTER);
-        let holds_back = lasts && self.window.is_held_back_by(failing.last.index);
-        let is_often = failing.counted >= self.config.park_after || delivery.role == Role::Suspect;
+            .is_some_and(|first| now - first.time >= BLOCKS_WINDOW_AFTER);
+        let holds_back = lasts && self.window.is_blocked_by(failing.last.index);
+        let is_often = failing.counted >= self.config.park_after || delivery.role == DeliveryRole::Suspect;
         self.config.parks() && failing.last.failed.kind.is_counted() && (is_often || holds_back)
     }
 
     /// Whether the last attempt has failed although the endpoint works. Only a success between the last two attempts shows that: an
     /// outage may have begun after an earlier success, or ended before a later one.
-    fn fails_alone(&self, delivery: &Delivery) -> bool {
+    fn fails_alone(&self, delivery: &ScheduledDelivery) -> bool {
         let planted = self.config.planted;
         let succeeded = delivery.last.succeeded;
         plant!(planted, ParkedAfterOutage, let succeeded = self.history.succeeded);
@@ -180,7 +200,7 @@ impl Scheduler {
     fn batch_failed(
         &mut self,
         now: MonotonicTime,
-        mut delivery: Delivery,
+        mut delivery: ScheduledDelivery,
         failed: DeliveryFailure,
         random: f64,
     ) {
@@ -194,18 +214,20 @@ impl Scheduler {
         plant!(
             self.config.planted,
             WholeBatchGivenUp,
-            if let Next::GiveUp(_) = next {
+            if let DeliveryRetryDecision::FailPermanently(_) = next {
                 let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
                 let id = self.deliveries.insert(delivery);
-                return self.answered(now, id, outcomes, random);
+                return self.attempt_finished(now, id, outcomes, random);
             }
         );
         match next {
-            Next::RetryIn(_) if is_held => {
+            DeliveryRetryDecision::RetryIn(_) if is_held => {
                 self.held_failed(now, first, failing.last.failed, random);
-                self.dissolve(delivery);
+                self.requeue(delivery);
             }
-            Next::RetryIn(wait) if !is_too_often => self.retry(delivery, failing, Phase::Due(now + wait)),
+            DeliveryRetryDecision::RetryIn(wait) if !is_too_often => {
+                self.retry(delivery, failing, DeliveryPhase::Due(now + wait))
+            }
             _ => {
                 let mut second = delivery.claims.split_off(delivery.claims.len().div_ceil(2));
                 let mut first = std::mem::take(&mut delivery.claims);
@@ -216,27 +238,29 @@ impl Scheduler {
                 );
                 delivery.is_halving |= kind != DeliveryFailureKind::Permanent;
                 delivery.halves.push(second);
-                self.deliveries.insert(Delivery {
+                self.deliveries.insert(ScheduledDelivery {
                     halves: std::mem::take(&mut delivery.halves),
-                    phase: Phase::Due(failing.not_before),
+                    phase: DeliveryPhase::Due(failing.not_before),
                     ..part_of(&delivery, first)
                 });
-                self.effects.push(Effect::Notice(Notice::Halved));
+                self.effects
+                    .push(SchedulerEffect::Notice(SchedulerNotice::Halved));
             }
         }
     }
 
-    /// Keeps a failed delivery for a later attempt, or, in the phase `GivenUp`, until an administrator resumes it.
-    fn retry(&mut self, mut delivery: Delivery, failing: Failing, phase: Phase) {
+    /// Keeps a failed delivery for a later attempt, or, in the phase `Stopped`, until an administrator resumes it.
+    fn retry(&mut self, mut delivery: ScheduledDelivery, failing: DeliveryRetryState, phase: DeliveryPhase) {
         self.note_first_failure(&failing.last);
         delivery.failing = Some(failing);
         delivery.phase = phase;
         self.deliveries.insert(delivery);
     }
 
-    fn note_first_failure(&mut self, failure: &Failure) {
+    fn note_first_failure(&mut self, failure: &OperationFailure) {
         if failure.attempts == 1 {
-            self.effects.push(Effect::Notice(Notice::Fails(failure.clone())));
+            self.effects
+                .push(SchedulerEffect::Notice(SchedulerNotice::Fails(failure.clone())));
         }
     }
 
@@ -244,7 +268,7 @@ impl Scheduler {
     fn operation_failed(
         &mut self,
         now: MonotonicTime,
-        mut delivery: Delivery,
+        mut delivery: ScheduledDelivery,
         failed: DeliveryFailure,
         random: f64,
     ) {
@@ -253,34 +277,39 @@ impl Scheduler {
             let took = now - delivery.last.time;
             self.history.parked_retry_failed(now, took, self.config.parallel);
             self.held_failed(now, index, failed, random);
-            return self.dissolve(delivery);
+            return self.requeue(delivery);
         }
         let failing = self.count_failure(now, &delivery, failed);
         let next = self.next_after(&failing, random);
         let is_suspicious = self.is_suspicious(now, &delivery, &failing);
         match next {
-            Next::RetryIn(wait) if !(is_suspicious && self.fails_alone(&delivery)) => {
-                let is_suspect = is_suspicious || delivery.role == Role::Suspect;
-                delivery.role = if is_suspect { Role::Suspect } else { Role::Ordinary };
+            DeliveryRetryDecision::RetryIn(wait) if !(is_suspicious && self.fails_alone(&delivery)) => {
+                let is_suspect = is_suspicious || delivery.role == DeliveryRole::Suspect;
+                delivery.role = if is_suspect {
+                    DeliveryRole::Suspect
+                } else {
+                    DeliveryRole::Ordinary
+                };
                 delivery.awaits_success = is_suspicious;
-                self.retry(delivery, failing, Phase::Due(now + wait));
+                self.retry(delivery, failing, DeliveryPhase::Due(now + wait));
             }
-            Next::GiveUp(OnFailure::Stop) => {
-                let notice = Notice::Stopped(failing.last.clone());
-                self.retry(delivery, failing, Phase::GivenUp);
-                self.effects.push(Effect::Notice(notice));
+            DeliveryRetryDecision::FailPermanently(OnFailure::Stop) => {
+                let notice = SchedulerNotice::Stopped(failing.last.clone());
+                self.retry(delivery, failing, DeliveryPhase::Stopped);
+                self.effects.push(SchedulerEffect::Notice(notice));
             }
-            Next::GiveUp(OnFailure::Skip) => {
+            DeliveryRetryDecision::FailPermanently(OnFailure::Skip) => {
                 self.note_first_failure(&failing.last);
                 self.skip(failing.last, None);
-                self.dissolve(delivery);
+                self.requeue(delivery);
             }
-            Next::RetryIn(_) | Next::GiveUp(OnFailure::Park) => {
-                let Failure { attempts, failed, .. } = &failing.last;
+            DeliveryRetryDecision::RetryIn(_) | DeliveryRetryDecision::FailPermanently(OnFailure::Park) => {
+                let OperationFailure { attempts, failed, .. } = &failing.last;
                 let hold = hold_after(now, next, *attempts, failing.counted, failed.why.clone());
                 self.backlog.hold(index, hold, &mut self.report.changes);
-                self.dissolve(delivery);
-                self.effects.push(Effect::Notice(Notice::Parks(failing.last)));
+                self.requeue(delivery);
+                self.effects
+                    .push(SchedulerEffect::Notice(SchedulerNotice::Parks(failing.last)));
             }
         }
     }
@@ -305,25 +334,31 @@ impl Scheduler {
 }
 
 /// A delivery for some operations of a halved batch.
-fn part_of(batch: &Delivery, claims: Vec<Claim>) -> Delivery {
-    Delivery {
+fn part_of(batch: &ScheduledDelivery, claims: Vec<ClaimedOperation>) -> ScheduledDelivery {
+    ScheduledDelivery {
         is_halving: batch.is_halving,
         // If the batch is halved for failing too often, its parts count as failing since its first attempt.
         first: batch.first.filter(|_| batch.is_halving),
-        ..Delivery::new(claims, Role::Ordinary)
+        ..ScheduledDelivery::new(claims, DeliveryRole::Ordinary)
     }
 }
 
 /// The hold of a queue whose first operation has failed, and whose policy says `next`.
-fn hold_after(now: MonotonicTime, next: Next, attempts: u64, counted: u64, error: String) -> Hold {
+fn hold_after(
+    now: MonotonicTime,
+    next: DeliveryRetryDecision,
+    attempts: u64,
+    counted: u64,
+    error: String,
+) -> HeldQueueState {
     let (state, due) = match next {
-        Next::RetryIn(wait) => (ParkedState::Retrying, now + wait),
-        Next::GiveUp(_) => (ParkedState::GivenUp, MonotonicTime::NEVER),
+        DeliveryRetryDecision::RetryIn(wait) => (ParkedState::Retrying, now + wait),
+        DeliveryRetryDecision::FailPermanently(_) => (ParkedState::GivenUp, MonotonicTime::NEVER),
     };
     let status = ParkedStatus {
         state,
         attempts,
         error,
     };
-    Hold { status, counted, due }
+    HeldQueueState { status, counted, due }
 }

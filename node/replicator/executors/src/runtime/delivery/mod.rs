@@ -1,4 +1,4 @@
-//! The runtime of the [scheduler](crate::scheduler), for executors that call an [`Endpoint`].
+//! The runtime of the [scheduler](crate::scheduler), for executors that call a [`DeliveryEndpoint`].
 
 mod attempt;
 mod dead_letters;
@@ -24,22 +24,23 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-use super::config::CallingConfig;
-use super::held_runs::{Permit, Run};
-use super::link::Link;
-use super::query::{Query, refusal};
+use super::config::DeliveryExecutorConfig;
+use super::link::ExecutorTaskLink;
+use super::query::{PendingExecutorQuery, rejection};
+use super::run_tracker::{ExecutionPermit, RevocableOperationRun};
 use crate::effect::ExecutorEvent;
 use crate::scheduler::{
-    AttemptId, BatchLimit, Effect, Event, Failure, OnFailure, Refused, Report, Scheduler, Takeover,
+    AttemptId, BatchLimit, DeliveryScheduler, ExecutorCommandRejection, OnFailure, OperationFailure,
+    SchedulerEffect, SchedulerEvent, SchedulerReport, SchedulerTakeover,
 };
-use attempt::Attempt;
+use attempt::ExecutionAttempt;
 
-use dead_letters::DeadLetters;
+use dead_letters::DeadLetterFiles;
 pub use dead_letters::has_dead_letters;
-use link::ToDriver;
-pub(super) use link::{Calling, ToCalling};
-use metrics::CallMetrics;
-use reporter::Reporter;
+use link::DeliveryExecutorChannels;
+pub(super) use link::{DeliveryExecutorHandle, DeliveryExecutorRequest};
+use metrics::DeliveryExecutorMetrics;
+use reporter::SchedulerStatusReporter;
 
 /// How long the current attempts may take when the process stops: an attempt that succeeds is not repeated
 /// after the restart.
@@ -48,26 +49,26 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 const LOOKAHEAD_BYTES: usize = 1 << 20;
 
 /// Everything that the executor needs in addition to its endpoint and its link.
-pub(super) struct CallingSetup {
-    config: CallingConfig,
+pub(super) struct DeliveryExecutorSetup {
+    config: DeliveryExecutorConfig,
     runs_max: usize,
     /// Present where the policy is to skip operations, unless the files cannot be used.
-    dead_letters: Option<DeadLetters>,
+    dead_letters: Option<DeadLetterFiles>,
     /// To open the dead letters again after an error.
     directory: PathBuf,
-    metrics: CallMetrics,
+    metrics: DeliveryExecutorMetrics,
 }
 
-impl CallingSetup {
+impl DeliveryExecutorSetup {
     pub(super) fn new(
         node: NodeNumber,
-        config: CallingConfig,
+        config: DeliveryExecutorConfig,
         runs_max: usize,
         directory: &Path,
         registry: &mut Registry,
     ) -> Self {
         let skips = config.schedule.policy.on_failure == OnFailure::Skip;
-        let dead_letters = skips.then(|| DeadLetters::open(directory, config.dead_letters_bytes_max));
+        let dead_letters = skips.then(|| DeadLetterFiles::open(directory, config.dead_letters_bytes_max));
         // The replicator starts nevertheless: it can serve its operations until a dead letter has to be recorded.
         if let Some(Err(error)) = &dead_letters {
             error!(
@@ -77,7 +78,7 @@ impl CallingSetup {
                 directory.display()
             );
         }
-        let metrics = CallMetrics::default();
+        let metrics = DeliveryExecutorMetrics::default();
         metrics.register(registry);
         Self {
             config,
@@ -90,56 +91,64 @@ impl CallingSetup {
 }
 
 /// Starts the task.
-pub(super) fn start(endpoint: impl DeliveryEndpoint, link: Link, setup: CallingSetup) -> Calling {
-    let (executor, calling) = CallingExecutor::new(endpoint, link, setup);
+pub(super) fn start(
+    endpoint: impl DeliveryEndpoint,
+    link: ExecutorTaskLink,
+    setup: DeliveryExecutorSetup,
+) -> DeliveryExecutorHandle {
+    let (executor, calling) = DeliveryExecutor::new(endpoint, link, setup);
     tokio::spawn(executor.run());
     calling
 }
 
-pub(super) struct CallingExecutor<E> {
+pub(super) struct DeliveryExecutor<E> {
     /// This endpoint makes no attempts. The others are made from it.
-    model: E,
+    prototype: E,
     /// The endpoints that make no attempt now. The last is the one that was used most recently.
     idle: Vec<E>,
-    tasks: JoinSet<Finished<E>>,
+    tasks: JoinSet<DeliveryTaskResult<E>>,
     /// Absent while this replicator does not execute.
-    epoch: Option<Epoch>,
-    link: Link,
-    driver: ToDriver,
-    reporter: Reporter,
-    setup: CallingSetup,
+    epoch: Option<DeliveryExecutorEpoch>,
+    link: ExecutorTaskLink,
+    driver: DeliveryExecutorChannels,
+    reporter: SchedulerStatusReporter,
+    setup: DeliveryExecutorSetup,
     /// Time 0 of the scheduler.
     started: Instant,
 }
 
-/// A period in which this replicator executes without interruption, as in [`Parking`](crate::Parking).
-struct Epoch {
-    scheduler: Scheduler,
+/// A period in which this replicator executes without interruption, as in [`ParkingCore`](crate::ParkingCore).
+struct DeliveryExecutorEpoch {
+    scheduler: DeliveryScheduler,
     leader_term: Option<Term>,
     /// Ends the attempts. It is cancelled with the permit, or before.
     abort: CancellationToken,
-    _permit: Permit,
+    _permit: ExecutionPermit,
 }
 
 /// The result of a task.
-enum Finished<E> {
-    /// An attempt that was aborted has no answer.
+enum DeliveryTaskResult<E> {
+    /// An attempt that was aborted has no response.
     Attempt(AttemptId, E, Option<AttemptOutcomes>),
     LookAhead(Vec<LogOperation>),
 }
 
-impl<E: DeliveryEndpoint> CallingExecutor<E> {
-    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> (Self, Calling) {
+impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
+    pub(super) fn new(
+        endpoint: E,
+        link: ExecutorTaskLink,
+        setup: DeliveryExecutorSetup,
+    ) -> (Self, DeliveryExecutorHandle) {
         let (calling, driver) = link::channels(setup.runs_max);
         let executor = Self {
-            reporter: Reporter::new(
+            reporter: SchedulerStatusReporter::new(
                 link.node,
                 endpoint.to_string(),
                 &setup.config.schedule,
                 link.status.clone(),
                 setup.metrics.clone(),
             ),
-            model: endpoint,
+            prototype: endpoint,
             idle: Vec::new(),
             tasks: JoinSet::new(),
             epoch: None,
@@ -155,7 +164,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
     pub(super) async fn run(mut self) {
         let (_, no_queries) = mpsc::channel(1);
         let queries = std::mem::replace(&mut self.link.queries, no_queries);
-        tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
+        tokio::spawn(reject_queries(queries, self.link.status.borrow().kind.clone()));
         self.execute_all().await;
         self.end_epoch().await;
         self.driver.ended.cancel();
@@ -169,9 +178,9 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         loop {
             if stop.is_cancelled() {
                 grace_ends.get_or_insert_with(|| Instant::now() + STOP_GRACE);
-                self.handle(Event::Stop);
+                self.handle(SchedulerEvent::Stop);
             }
-            let wake_at = self.carry_out().await;
+            let wake_at = self.apply_effects().await;
             if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
                 return;
             }
@@ -187,21 +196,21 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
                     // Another leader's replicator is responsible for the operations now.
                     self.reporter.clear();
                 }
-                Some(order) = self.driver.orders.recv() => self.take_order(order).await,
+                Some(order) = self.driver.requests.recv() => self.handle_request(order).await,
                 run = self.driver.runs.recv() => match run {
-                    Some(run) => self.take_run(run).await,
+                    Some(run) => self.handle_run(run).await,
                     None => return,
                 },
-                Some(finished) = self.tasks.join_next() => self.take_finished(finished),
+                Some(finished) = self.tasks.join_next() => self.handle_finished(finished),
                 () = stop.cancelled(), if grace_ends.is_none() => {}
                 Some(()) = async { sleep_until(wake_at?).await; Some(()) } => {}
             }
             // The more the scheduler knows, the fuller its batches and the fewer its reports.
             while let Some(finished) = self.tasks.try_join_next() {
-                self.take_finished(finished);
+                self.handle_finished(finished);
             }
             while let Ok(run) = self.driver.runs.try_recv() {
-                self.take_run(run).await;
+                self.handle_run(run).await;
             }
         }
     }
@@ -210,36 +219,36 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         MonotonicTime::default() + self.started.elapsed()
     }
 
-    fn handle(&mut self, event: Event) {
+    fn handle(&mut self, event: SchedulerEvent) {
         let now = self.now();
         if let Some(epoch) = &mut self.epoch {
             epoch.scheduler.handle(now, event);
         }
     }
 
-    async fn take_order(&mut self, order: ToCalling) {
+    async fn handle_request(&mut self, order: DeliveryExecutorRequest) {
         match order {
-            ToCalling::TakeOver {
+            DeliveryExecutorRequest::TakeOver {
                 takeover,
                 leader_term,
                 permit,
             } => self.begin_epoch(takeover, leader_term, permit).await,
-            ToCalling::Event(Event::Command(id, _)) if self.epoch.is_none() => {
-                let answers = vec![(id, Err(Refused::NotExecuting))];
-                let report = Report {
-                    answers,
-                    ..Report::default()
+            DeliveryExecutorRequest::Event(SchedulerEvent::Command(id, _)) if self.epoch.is_none() => {
+                let responses = vec![(id, Err(ExecutorCommandRejection::NotExecuting))];
+                let report = SchedulerReport {
+                    responses,
+                    ..SchedulerReport::default()
                 };
                 self.send(ExecutorEvent::Report(report)).await;
             }
-            ToCalling::Event(event) => self.handle(event),
+            DeliveryExecutorRequest::Event(event) => self.handle(event),
         }
     }
 
-    async fn take_run(&mut self, run: Run) {
-        // Orders that were sent before the run may have arrived after the last look.
-        while let Ok(order) = self.driver.orders.try_recv() {
-            self.take_order(order).await;
+    async fn handle_run(&mut self, run: RevocableOperationRun) {
+        // Requests that were sent before the run may have arrived since the last poll.
+        while let Ok(order) = self.driver.requests.try_recv() {
+            self.handle_request(order).await;
         }
         if run.revoked().is_cancelled() {
             return;
@@ -247,34 +256,43 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         match &mut self.epoch {
             Some(epoch) => epoch.leader_term = run.leader_term,
             None => {
-                self.begin_epoch(Takeover::default(), run.leader_term, run.permit)
+                self.begin_epoch(SchedulerTakeover::default(), run.leader_term, run.permit)
                     .await;
             }
         }
-        self.handle(Event::Committed(run.operations));
+        self.handle(SchedulerEvent::Committed(run.operations));
     }
 
-    fn take_finished(&mut self, finished: Result<Finished<E>, JoinError>) {
+    fn handle_finished(&mut self, finished: Result<DeliveryTaskResult<E>, JoinError>) {
         match finished.expect("no task is aborted, and none panics") {
-            Finished::Attempt(id, endpoint, answer) => {
+            DeliveryTaskResult::Attempt(id, endpoint, response) => {
                 self.idle.push(endpoint);
-                if let Some(answer) = answer {
+                if let Some(response) = response {
                     let random = rand::random();
-                    self.handle(Event::Answered { id, answer, random });
+                    self.handle(SchedulerEvent::AttemptFinished {
+                        id,
+                        outcomes: response,
+                        random,
+                    });
                 }
             }
-            Finished::LookAhead(operations) => self.handle(Event::LookedAhead(operations)),
+            DeliveryTaskResult::LookAhead(operations) => self.handle(SchedulerEvent::LookedAhead(operations)),
         }
     }
 
-    async fn begin_epoch(&mut self, takeover: Takeover, leader_term: Option<Term>, permit: Permit) {
+    async fn begin_epoch(
+        &mut self,
+        takeover: SchedulerTakeover,
+        leader_term: Option<Term>,
+        permit: ExecutionPermit,
+    ) {
         self.end_attempts().await;
         let batch_limit = BatchLimit {
             bytes: batch_bytes,
             bytes_max: BATCH_BYTES_MAX,
         };
-        self.epoch = Some(Epoch {
-            scheduler: Scheduler::new(self.setup.config.schedule, batch_limit, takeover),
+        self.epoch = Some(DeliveryExecutorEpoch {
+            scheduler: DeliveryScheduler::new(self.setup.config.schedule, batch_limit, takeover),
             leader_term,
             abort: permit.revoked().child_token(),
             _permit: permit,
@@ -282,11 +300,11 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
     }
 
     /// Ends the epoch and its attempts. Returns it, so that the caller decides when its permit ends.
-    async fn end_attempts(&mut self) -> Option<Epoch> {
+    async fn end_attempts(&mut self) -> Option<DeliveryExecutorEpoch> {
         let epoch = self.epoch.take()?;
         epoch.abort.cancel();
         while let Some(finished) = self.tasks.join_next().await {
-            self.take_finished(finished);
+            self.handle_finished(finished);
         }
         Some(epoch)
     }
@@ -307,10 +325,10 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
     }
 
     /// Carries out effects until there are none, and reports the progress. Returns when the scheduler has more to do.
-    async fn carry_out(&mut self) -> Option<Instant> {
+    async fn apply_effects(&mut self) -> Option<Instant> {
         loop {
             let now = self.now();
-            // The next leader decides whether operations are given up.
+            // The next leader decides whether operations fail permanently.
             let epoch = self.epoch.as_mut().filter(|epoch| !epoch.abort.is_cancelled())?;
             let effects = epoch.scheduler.effects(now);
             let report = epoch.scheduler.report();
@@ -318,11 +336,11 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
             // A load may ask for an operation that only this report parks.
             let (loads, effects): (Vec<_>, Vec<_>) = effects
                 .into_iter()
-                .partition(|effect| matches!(effect, Effect::Load(_)));
+                .partition(|effect| matches!(effect, SchedulerEffect::Load(_)));
             let mut has_recorded = false;
             for effect in effects {
-                has_recorded |= matches!(effect, Effect::Record { .. });
-                self.act(effect).await;
+                has_recorded |= matches!(effect, SchedulerEffect::RecordDeadLetter { .. });
+                self.apply_effect(effect).await;
             }
             // The status changes first, so that anybody who sees the progress also sees that a failure is over.
             self.reporter
@@ -331,7 +349,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
                 self.send(ExecutorEvent::Report(report)).await;
             }
             for load in loads {
-                self.act(load).await;
+                self.apply_effect(load).await;
             }
             if !has_recorded {
                 // Without a dead letter, the scheduler has had no new event, so it has no further effects.
@@ -340,27 +358,27 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
         }
     }
 
-    async fn act(&mut self, effect: Effect) {
+    async fn apply_effect(&mut self, effect: SchedulerEffect) {
         match effect {
-            Effect::Attempt {
+            SchedulerEffect::Attempt {
                 id,
                 operations,
                 number,
             } => self.begin_attempt(id, operations, number),
-            Effect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
-            Effect::LookAhead(from) => {
+            SchedulerEffect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
+            SchedulerEffect::LookAhead(from) => {
                 let source = Arc::clone(&self.link.host.source);
                 self.tasks.spawn(async move {
                     let read = source.read(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
-                    Finished::LookAhead(read.and_then(Result::ok).unwrap_or_default())
+                    DeliveryTaskResult::LookAhead(read.and_then(Result::ok).unwrap_or_default())
                 });
             }
-            Effect::Record { operation, failure } => {
+            SchedulerEffect::RecordDeadLetter { operation, failure } => {
                 let index = operation.index;
                 let result = self.record(operation, failure).await;
-                self.handle(Event::Recorded { index, result });
+                self.handle(SchedulerEvent::DeadLetterRecorded { index, result });
             }
-            Effect::Notice(notice) => {
+            SchedulerEffect::Notice(notice) => {
                 let leader_term = self.epoch.as_ref().and_then(|epoch| epoch.leader_term);
                 self.reporter.note(&notice, leader_term);
             }
@@ -369,7 +387,7 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
 
     fn begin_attempt(&mut self, id: AttemptId, operations: Vec<LogOperation>, number: u64) {
         let epoch = self.epoch.as_ref().expect("only an epoch has effects");
-        let attempt = Attempt {
+        let attempt = ExecutionAttempt {
             node: self.link.node,
             cluster: *self.link.host.cluster.borrow(),
             operations,
@@ -378,31 +396,31 @@ impl<E: DeliveryEndpoint> CallingExecutor<E> {
             leader_term: epoch.leader_term,
             timeout: self.setup.config.attempt_timeout,
         };
-        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.new_instance());
+        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.prototype.new_instance());
         let abort = epoch.abort.clone();
         let metrics = self.setup.metrics.clone();
         self.tasks.spawn(async move {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 () = abort.cancelled() => None,
-                answer = attempt.make(&mut endpoint, &metrics) => Some(answer),
+                response = attempt.make(&mut endpoint, &metrics) => Some(response),
             };
-            if answer.is_none() {
+            if response.is_none() {
                 endpoint.end().await;
             }
-            Finished::Attempt(id, endpoint, answer)
+            DeliveryTaskResult::Attempt(id, endpoint, response)
         });
     }
 
     /// Records a dead letter.
-    async fn record(&mut self, operation: LogOperation, failure: Failure) -> anyhow::Result<()> {
+    async fn record(&mut self, operation: LogOperation, failure: OperationFailure) -> anyhow::Result<()> {
         let letters = self.setup.dead_letters.take();
         let directory = self.setup.directory.clone();
         let bytes_max = self.setup.config.dead_letters_bytes_max;
         let recording = spawn_blocking(move || {
             let mut letters = match letters {
                 Some(letters) => letters,
-                None => DeadLetters::open(&directory, bytes_max)?,
+                None => DeadLetterFiles::open(&directory, bytes_max)?,
             };
             let deletes_oldest = letters.record(&operation, failure.attempts, &failure.failed.why)?;
             Ok::<_, std::io::Error>((letters, deletes_oldest))
@@ -422,12 +440,12 @@ fn batch_bytes(operation: &LogOperation) -> usize {
     raftlog_delivery::batch_bytes(operation.data.len(), field_bytes)
 }
 
-/// Refuses all queries: endpoints and commands have no state to query.
-async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
+/// Rejects all queries: endpoints and commands have no state to query.
+async fn reject_queries(mut queries: mpsc::Receiver<PendingExecutorQuery>, kind: String) {
     while let Some(query) = queries.recv().await {
         let why = format!(
             "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
         );
-        query.answer(Err(refusal(QueryRejectionKind::Invalid, why)));
+        query.respond(Err(rejection(QueryRejectionKind::Invalid, why)));
     }
 }

@@ -6,16 +6,19 @@ use raftlog_proto::v1::ExecutorStatus;
 use tokio::sync::watch;
 
 use super::*;
-use crate::runtime::held_runs::HeldRuns;
-use crate::runtime::link::{Host, Source};
-use crate::scheduler::{self, Change, Command, CommandId, Policy, Selection};
+use crate::runtime::link::{ExecutorHost, ExecutorLogSource};
+use crate::runtime::run_tracker::ExecutorRunTracker;
+use crate::scheduler::{
+    self, ExecutorAdminCommand, ExecutorCommandId, ExecutorRetryPolicy, ParkedOperationSelection,
+    SchedulerParkingChange,
+};
 
-struct Rejecting;
+struct MockRejectingEndpoint;
 
-struct NoLog;
+struct MockEmptyLogSource;
 
 #[tonic::async_trait]
-impl Source for NoLog {
+impl ExecutorLogSource for MockEmptyLogSource {
     async fn read(
         &self,
         _: OperationIndex,
@@ -26,13 +29,13 @@ impl Source for NoLog {
     }
 }
 
-impl std::fmt::Display for Rejecting {
+impl std::fmt::Display for MockRejectingEndpoint {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("an endpoint that rejects everything")
     }
 }
 
-impl DeliveryEndpoint for Rejecting {
+impl DeliveryEndpoint for MockRejectingEndpoint {
     fn new_instance(&self) -> Self {
         Self
     }
@@ -46,20 +49,20 @@ impl DeliveryEndpoint for Rejecting {
 
 #[tokio::test]
 async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
-    let host = Host {
-        source: Arc::new(NoLog),
+    let host = ExecutorHost {
+        source: Arc::new(MockEmptyLogSource),
         cluster: watch::channel(None).1,
         stopping: CancellationToken::new(),
     };
-    let link = Link {
+    let link = ExecutorTaskLink {
         node: 1,
         host,
         queries: mpsc::channel(1).1,
         status: watch::channel(ExecutorStatus::default()).0,
     };
-    let config = CallingConfig {
+    let config = DeliveryExecutorConfig {
         attempt_timeout: Duration::from_mins(1),
-        schedule: scheduler::Config::new(Policy {
+        schedule: scheduler::SchedulerConfig::new(ExecutorRetryPolicy {
             wait_first: Duration::ZERO,
             wait_longest: Duration::ZERO,
             attempts_max: None,
@@ -67,11 +70,13 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         }),
         dead_letters_bytes_max: 0,
     };
-    let setup = CallingSetup::new(1, config, 1, Path::new(""), &mut Registry::default());
-    let (mut executor, mut calling) = CallingExecutor::new(Rejecting, link, setup);
-    let permit = HeldRuns::default().permit().unwrap();
-    executor.begin_epoch(Takeover::default(), None, permit).await;
-    executor.handle(Event::Committed(vec![LogOperation {
+    let setup = DeliveryExecutorSetup::new(1, config, 1, Path::new(""), &mut Registry::default());
+    let (mut executor, mut calling) = DeliveryExecutor::new(MockRejectingEndpoint, link, setup);
+    let permit = ExecutorRunTracker::default().permit().unwrap();
+    executor
+        .begin_epoch(SchedulerTakeover::default(), None, permit)
+        .await;
+    executor.handle(SchedulerEvent::Committed(vec![LogOperation {
         index: OperationIndex(1),
         term: Term(1),
         running_hash: 0,
@@ -80,22 +85,25 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         is_erased: false,
     }]));
     let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
-    let Some(Effect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
+    let Some(SchedulerEffect::Attempt { id, .. }) = scheduler.effects(MonotonicTime(0)).pop() else {
         panic!("the operation is attempted");
     };
-    let answer = AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
+    let outcomes = AttemptOutcomes::Whole(Err(DeliveryFailure::permanent("400")));
     let random = 1.0;
-    executor.handle(Event::Answered { id, answer, random });
+    executor.handle(SchedulerEvent::AttemptFinished { id, outcomes, random });
     // It gets room and is released at once.
-    executor.handle(Event::MayPark(true));
-    executor.handle(Event::Command(CommandId(1), Command::Retry(Selection::All)));
-    executor.handle(Event::Confirmed(CommandId(1)));
-    executor.carry_out().await;
+    executor.handle(SchedulerEvent::MayPark(true));
+    executor.handle(SchedulerEvent::Command(
+        ExecutorCommandId(1),
+        ExecutorAdminCommand::Retry(ParkedOperationSelection::All),
+    ));
+    executor.handle(SchedulerEvent::Confirmed(ExecutorCommandId(1)));
+    executor.apply_effects().await;
     let Ok(ExecutorEvent::Report(report)) = calling.reports.try_recv() else {
         panic!("the report is first");
     };
     assert!(
-        matches!(report.changes[..], [Change::Parked { .. }]),
+        matches!(report.changes[..], [SchedulerParkingChange::Parked { .. }]),
         "{report:?}"
     );
     assert!(matches!(

@@ -11,32 +11,32 @@ use tokio_util::sync::CancellationToken;
 
 /// Consecutive operations to be executed.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct RevocableOperationRun {
     /// Never empty.
     pub(super) operations: Vec<LogOperation>,
     /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
     pub(super) leader_term: Option<Term>,
-    pub(super) permit: Permit,
+    pub(super) permit: ExecutionPermit,
 }
 
 /// The permission to execute. The executor drops it to release the run or the epoch that it came with, after it has reported the executed
 /// operations.
 ///
-/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`Parking`](crate::Parking). It is not
+/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`ParkingCore`](crate::ParkingCore). It is not
 /// the epoch of consumers.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub(crate) struct ExecutionPermit {
     revoked: CancellationToken,
     _held: mpsc::Sender<Infallible>,
 }
 
-impl Permit {
+impl ExecutionPermit {
     pub(super) fn revoked(&self) -> &CancellationToken {
         &self.revoked
     }
 }
 
-impl Run {
+impl RevocableOperationRun {
     /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
     /// current operation where it can.
     pub(super) fn revoked(&self) -> &CancellationToken {
@@ -46,14 +46,14 @@ impl Run {
 
 /// The driver's record of the runs that the executor holds.
 #[derive(Debug)]
-pub(crate) struct HeldRuns {
+pub(crate) struct ExecutorRunTracker {
     revoked: CancellationToken,
-    /// Absent from [`HeldRuns::revoke`] until the executor has released all runs.
+    /// Absent from [`ExecutorRunTracker::revoke`] until the executor has released all runs.
     held: Option<mpsc::Sender<Infallible>>,
     runs: mpsc::Receiver<Infallible>,
 }
 
-impl Default for HeldRuns {
+impl Default for ExecutorRunTracker {
     fn default() -> Self {
         let (held, runs) = mpsc::channel(1);
         Self {
@@ -64,15 +64,15 @@ impl Default for HeldRuns {
     }
 }
 
-impl HeldRuns {
-    /// Hands a run to the executor; `None` while it still holds revoked runs. The core orders no run in that time, so the caller treats
+impl ExecutorRunTracker {
+    /// Hands a run to the executor; `None` while it still holds revoked runs. The core sends no run in that time, so the caller treats
     /// `None` as a fatal error.
-    pub(crate) fn hand_over(&self, run: crate::effect::Run) -> Option<Run> {
-        let crate::effect::Run {
+    pub(crate) fn hand_out(&self, run: crate::effect::OperationRun) -> Option<RevocableOperationRun> {
+        let crate::effect::OperationRun {
             operations,
             leader_term,
         } = run;
-        Some(Run {
+        Some(RevocableOperationRun {
             operations,
             leader_term,
             permit: self.permit()?,
@@ -80,8 +80,8 @@ impl HeldRuns {
     }
 
     /// A permit that is revoked with the runs; `None` while the executor still holds revoked permits.
-    pub(crate) fn permit(&self) -> Option<Permit> {
-        Some(Permit {
+    pub(crate) fn permit(&self) -> Option<ExecutionPermit> {
+        Some(ExecutionPermit {
             revoked: self.revoked.clone(),
             _held: self.held.clone()?,
         })
@@ -114,7 +114,7 @@ mod tests {
 
     use super::*;
 
-    fn run(index: u64) -> crate::effect::Run {
+    fn run(index: u64) -> crate::effect::OperationRun {
         let operation = LogOperation {
             index: OperationIndex(index),
             term: Term(1),
@@ -123,7 +123,7 @@ mod tests {
             attributes: None,
             is_erased: false,
         };
-        crate::effect::Run {
+        crate::effect::OperationRun {
             operations: vec![operation],
             leader_term: Some(Term(7)),
         }
@@ -131,13 +131,13 @@ mod tests {
 
     #[test]
     fn released_waits_until_every_revoked_run_is_dropped() {
-        let mut held = HeldRuns::default();
-        let first = held.hand_over(run(1)).unwrap();
-        let second = held.hand_over(run(2)).unwrap();
+        let mut held = ExecutorRunTracker::default();
+        let first = held.hand_out(run(1)).unwrap();
+        let second = held.hand_out(run(2)).unwrap();
         assert!(!first.revoked().is_cancelled());
         held.revoke();
         assert!(first.revoked().is_cancelled() && second.revoked().is_cancelled());
-        assert!(held.is_revoked() && held.hand_over(run(3)).is_none());
+        assert!(held.is_revoked() && held.hand_out(run(3)).is_none());
         let mut cx = Context::from_waker(Waker::noop());
         {
             let mut released = pin!(held.released());
@@ -147,7 +147,7 @@ mod tests {
             drop(second);
             assert!(released.as_mut().poll(&mut cx).is_ready());
         }
-        let third = held.hand_over(run(3)).unwrap();
+        let third = held.hand_out(run(3)).unwrap();
         assert!(!held.is_revoked() && !third.revoked().is_cancelled());
     }
 }
