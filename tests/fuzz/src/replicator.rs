@@ -10,7 +10,7 @@ use bytes::Bytes;
 use raftlog_application::attributes::Attributes;
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorRequest};
-use raftlog_history::{LogConfig, OperationRecord, Retention};
+use raftlog_history::{LogConfig, OperationRecord, RetentionLimits};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator::core::{
     FetchId, LogOperation, ReadIndexId, ReplicatorCore, ReplicatorCoreConfig, ReplicatorCoreEffect,
@@ -122,7 +122,7 @@ fn config(execute_on: ExecuteOn) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: LogConfig {
             segment_bytes: Some(2 << 20),
-            retention: Retention {
+            retention: RetentionLimits {
                 operations: Some(1_000),
                 age: Some(Duration::from_secs(60)),
                 bytes: None,

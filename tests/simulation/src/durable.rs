@@ -55,7 +55,7 @@ impl DurableLog {
         };
         while found.last() < state.commit.index {
             let next = found.last() + 1;
-            let operations = log.read_now(disk, next)?;
+            let operations = log.read_blocking(disk, next)?;
             anyhow::ensure!(
                 !operations.is_empty(),
                 "the replicator lacks its operation {next}"

@@ -10,7 +10,7 @@ use raftlog_core::{
     Committed, Condition, CopyRequest, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
     PeerReport, Refusal, RequestId, SnapshotPart,
 };
-use raftlog_history::{Compression, Search};
+use raftlog_history::{CompressionJob, ErasureChunkSearch};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::CopiedOperations;
@@ -77,9 +77,9 @@ pub(crate) enum Happening {
     /// A node gets the answer to the request with this ID, which is empty after a failure.
     Copied(u64, CopiedOperations),
     /// A replicator's compression ends.
-    Compress(Compression),
+    Compress(CompressionJob),
     /// A replicator's search for the chunks of erasures ends.
-    Search(Search),
+    Search(ErasureChunkSearch),
     /// A client reads.
     Read(RequestId),
     /// A process starts.

@@ -4,7 +4,7 @@
 //! hashes before and after it. A block with the data of an erasure does not get here.
 
 use raftlog_application::entry::Entry;
-use raftlog_history::{DirectoryWriter, OfflineError};
+use raftlog_history::{HistoryDirectoryWriter, OfflineHistoryError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::Disk;
@@ -20,13 +20,13 @@ const COPIED_BYTES_MIN: usize = 16 << 10;
 /// The directory of a replicator that is being written.
 pub(super) struct RestoredChunkWriter<'a> {
     disk: &'a mut dyn Disk,
-    writer: DirectoryWriter,
+    writer: HistoryDirectoryWriter,
 }
 
 impl<'a> RestoredChunkWriter<'a> {
     /// For an empty directory with the ID `owner`, whose history begins after `base`.
     pub(super) fn new(disk: &'a mut dyn Disk, owner: MemberId, base: OperationPosition) -> Self {
-        let writer = DirectoryWriter::new(owner, base);
+        let writer = HistoryDirectoryWriter::new(owner, base);
         Self { disk, writer }
     }
 
@@ -91,8 +91,8 @@ impl<'a> RestoredChunkWriter<'a> {
     }
 }
 
-impl From<OfflineError> for ArchiveError {
-    fn from(error: OfflineError) -> Self {
+impl From<OfflineHistoryError> for ArchiveError {
+    fn from(error: OfflineHistoryError) -> Self {
         Self::permanent(error.to_string())
     }
 }

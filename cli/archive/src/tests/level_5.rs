@@ -91,7 +91,9 @@ async fn compare(restore: &ArchiveRestore<'_>) -> usize {
         ..LogConfig::new(1)
     };
     let (_, mut log, durable) = raftlog_history::open(&config, &mut replicator, &mut random()).unwrap();
-    let history = log.read_now(&mut replicator, durable.base.index + 1).unwrap();
+    let history = log
+        .read_blocking(&mut replicator, durable.base.index + 1)
+        .unwrap();
     assert!(
         history == expected,
         "{} of {} operations",

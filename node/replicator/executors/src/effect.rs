@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raftlog_history::Busy;
+use raftlog_history::TooManyPendingError;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{
     LogOperation, NotExecutedReason, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorStreamId,
@@ -222,7 +222,7 @@ pub enum ExecutorCommandError {
     OtherExecutor,
     /// Too many commands wait.
     #[error(transparent)]
-    Busy(Busy),
+    Busy(TooManyPendingError),
     /// The replicator has meanwhile stopped executing on behalf of the cluster.
     #[error("leadership was lost before the command was durable: the outcome is unknown; repeat it")]
     LeadershipLost,

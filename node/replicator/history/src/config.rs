@@ -6,9 +6,9 @@ use std::time::Duration;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
 
-use crate::log::retention::Retention;
+use crate::log::retention::RetentionLimits;
 
-/// Settings of a [`Log`](crate::Log).
+/// Settings of a [`ReplicatorLog`](crate::ReplicatorLog).
 #[derive(Debug, Clone)]
 pub struct LogConfig {
     /// The replicator's own node.
@@ -30,7 +30,7 @@ pub struct LogConfig {
     pub unexecuted_bytes_max: Option<u64>,
     /// How much of the log is kept for clients that watch, after neither the node nor the replicator needs
     /// it. On a full disk, nothing is kept for them.
-    pub retention: Retention,
+    pub retention: RetentionLimits,
     /// No operation is dropped, whatever the limits say, and no snapshot replaces operations of the log.
     pub retain_all: bool,
     /// How much is kept if `retention` has no limit, in bytes, rounded up to whole segments. `None`: a quarter
@@ -59,7 +59,7 @@ impl LogConfig {
             write_delay: Duration::from_millis(100),
             full_disk_delay: Duration::from_secs(1),
             unexecuted_bytes_max: None,
-            retention: Retention::default(),
+            retention: RetentionLimits::default(),
             retain_all: false,
             trailing_bytes: None,
             segment_bytes: None,

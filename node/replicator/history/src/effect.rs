@@ -9,20 +9,20 @@ use raftlog_storage::{FileName, Op, OpId, Ticket};
 use thiserror::Error;
 
 use crate::log::chunks::DamagedChunk;
-use crate::log::compression::Compression;
-use crate::log::erasure::search::Search;
-use crate::log::request::Purpose;
+use crate::log::compression::CompressionJob;
+use crate::log::erasure::search::ErasureChunkSearch;
+use crate::log::request::DiskReadPurpose;
 
 /// An action for the caller of the log.
 #[derive(Debug)]
 pub enum LogEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(OpId, Op),
-    /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). At most two are pending at a time.
-    Compress(Compression),
-    /// Carry this out, and pass the result to [`Log::searched`](crate::Log::searched). Only one is pending at a time.
-    Search(Search),
-    /// Call [`Log::woken`](crate::Log::woken) after this delay. Only one delay is pending at a time.
+    /// Run this, and pass the result to [`ReplicatorLog::compressed`](crate::ReplicatorLog::compressed). At most two are pending at a time.
+    Compress(CompressionJob),
+    /// Carry this out, and pass the result to [`ReplicatorLog::searched`](crate::ReplicatorLog::searched). Only one is pending at a time.
+    Search(ErasureChunkSearch),
+    /// Call [`ReplicatorLog::woken`](crate::ReplicatorLog::woken) after this delay. Only one delay is pending at a time.
     WakeIn(Duration),
     /// The commit index has moved.
     Committed {
@@ -38,23 +38,23 @@ pub enum LogEffect {
 /// A result of the disk that the caller of the log has to act on.
 #[derive(Debug)]
 pub enum LogEvent {
-    /// Pass this to [`Log::persisted`](crate::Log::persisted).
+    /// Pass this to [`ReplicatorLog::persisted`](crate::ReplicatorLog::persisted).
     Persisted(Ticket),
-    /// The answer to a read. It is empty if the first operation was dropped meanwhile.
-    Read(Purpose, Vec<LogOperation>),
-    /// The read for this [`Purpose::Fetch`] needs a damaged chunk.
+    /// The response to a read. It is empty if the first operation was dropped meanwhile.
+    Read(DiskReadPurpose, Vec<LogOperation>),
+    /// The read for this [`DiskReadPurpose::Fetch`] needs a damaged chunk.
     FetchFailed(u64, DamagedChunk),
-    /// Pass this to [`Log::disk_full_changed`](crate::Log::disk_full_changed).
-    Full(bool),
+    /// Pass this to [`ReplicatorLog::disk_full_changed`](crate::ReplicatorLog::disk_full_changed).
+    DiskFull(bool),
 }
 
 /// Takes effects in the order in which they arise, among those of the caller.
-pub trait Effects {
+pub trait LogEffectSink {
     /// Adds an effect.
     fn push(&mut self, effect: LogEffect);
 }
 
-impl<E: From<LogEffect>> Effects for Vec<E> {
+impl<E: From<LogEffect>> LogEffectSink for Vec<E> {
     fn push(&mut self, effect: LogEffect) {
         Vec::push(self, effect.into());
     }
@@ -68,7 +68,7 @@ pub enum FetchError {
     Damaged(DamagedChunk),
     /// Too many requests are pending.
     #[error(transparent)]
-    Busy(Busy),
+    Busy(TooManyPendingError),
     /// The log was compacted beyond the requested index.
     #[error("earlier operations are only in snapshots: the log begins with {first}")]
     Compacted {
@@ -77,16 +77,16 @@ pub enum FetchError {
     },
 }
 
-/// A request was refused because this many are pending.
+/// A request was rejected because this many are pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("too many requests: {0} are pending; try again later")]
-pub struct Busy(pub usize);
+pub struct TooManyPendingError(pub usize);
 
 /// Events of the log that are printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogNotice {
     /// The end of the log was truncated, because the node's log differs there.
-    Cut {
+    Truncated {
         /// The replicator's node.
         node: NodeNumber,
         /// The first truncated operation. None of them was committed.
@@ -114,7 +114,7 @@ pub enum LogNotice {
         through: OperationIndex,
     },
     /// A chunk has data that an earlier pass had removed.
-    ErasesAgain {
+    ReapplyingErasure {
         /// The replicator's node.
         node: NodeNumber,
         /// The file of the chunk.
@@ -144,7 +144,7 @@ pub enum LogNotice {
 impl fmt::Display for LogNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Cut { node, from } => {
+            Self::Truncated { node, from } => {
                 write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
             }
             Self::Restored { node, index } => {
@@ -161,7 +161,7 @@ impl fmt::Display for LogNotice {
                 f,
                 "Node {node}: its replicator has carried out the erasures up to index {through}"
             ),
-            Self::ErasesAgain { node, file } => write!(
+            Self::ReapplyingErasure { node, file } => write!(
                 f,
                 "Node {node}: the replicator's file {file} has erased data, which it erases again"
             ),

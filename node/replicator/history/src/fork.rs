@@ -1,4 +1,4 @@
-//! Carries out a [`Fork`] in a data directory. Everything here blocks its thread, and needs the directory to be locked.
+//! Carries out a [`HistoryForkPoint`] in a data directory. Everything here blocks its thread, and needs the directory to be locked.
 //!
 //! 1. [`record`] creates a *marker*. That is an empty file with the fork in its name, so it is never incomplete.
 //! 2. At the next start, [`move_aside`] moves all files into `removed-ID`, and the marker with them.
@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::{Disk, FileDisk, FileName, quarantine};
 
-use crate::{Executions, Fork, Kept, keep_shared, subjects};
+use crate::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared, subjects};
 
-struct Marker {
+struct ForkMarkerFile {
     /// The cluster that the directory belongs to.
     from: ClusterId,
-    fork: Fork,
+    fork: HistoryForkPoint,
 }
 
-impl Marker {
+impl ForkMarkerFile {
     fn name(&self) -> String {
         let Self { from, fork } = self;
         format!(
@@ -33,7 +33,7 @@ impl Marker {
         let mut next = || u64::from_str_radix(fields.next()?, 16).ok();
         let marker = Self {
             from: ClusterId::new(next()?)?,
-            fork: Fork {
+            fork: HistoryForkPoint {
                 cluster: ClusterId::new(next()?)?,
                 index: OperationIndex(next()?),
                 running_hash: next()?,
@@ -48,15 +48,15 @@ impl Marker {
 }
 
 /// Has the next start carry out the fork in a directory of the cluster `from`. Files may still be open.
-pub fn record(directory: &Path, from: ClusterId, fork: Fork) -> io::Result<()> {
+pub fn record(directory: &Path, from: ClusterId, fork: HistoryForkPoint) -> io::Result<()> {
     forget(directory)?;
-    File::create(directory.join(Marker { from, fork }.name()))?;
+    File::create(directory.join(ForkMarkerFile { from, fork }.name()))?;
     File::open(directory)?.sync_all()
 }
 
 /// Undoes [`record`].
 pub fn forget(directory: &Path) -> io::Result<()> {
-    while let Some(marker) = Marker::find(directory)? {
+    while let Some(marker) = ForkMarkerFile::find(directory)? {
         fs::remove_file(directory.join(marker.name()))?;
     }
     File::open(directory)?.sync_all()
@@ -65,7 +65,7 @@ pub fn forget(directory: &Path) -> io::Result<()> {
 /// Moves all files into a subdirectory if a fork or a [`quarantine`] asks for that, and returns the subdirectory.
 pub fn move_aside(directory: &Path) -> io::Result<Option<PathBuf>> {
     let resumed = quarantine::resume(directory)?;
-    let Some(Marker { from, fork }) = Marker::find(directory)? else {
+    let Some(ForkMarkerFile { from, fork }) = ForkMarkerFile::find(directory)? else {
         return Ok(resumed);
     };
     let name = if directory.join(format!("removed-{from}")).exists() {
@@ -86,8 +86,8 @@ pub fn is_interrupted(directory: &Path) -> io::Result<bool> {
 pub fn complete(
     directory: &Path,
     disk: &mut dyn Disk,
-    executions: Executions,
-) -> anyhow::Result<Option<(PathBuf, Kept)>> {
+    executions: ForkExecutionPolicy,
+) -> anyhow::Result<Option<(PathBuf, SharedHistoryOutcome)>> {
     let Some((aside, fork)) = source(directory)? else {
         return Ok(None);
     };
@@ -95,7 +95,7 @@ pub fn complete(
     let link = |name: &str| fs::hard_link(aside.join(name), directory.join(name)).is_ok();
     let link_chunk = &mut |file: FileName| link(&file.to_string());
     let kept = keep_shared(&mut FileDisk::open(&aside)?, disk, fork, executions, link_chunk)?;
-    if kept != Kept::Nothing {
+    if kept != SharedHistoryOutcome::Nothing {
         // The index drops files that do not match the log, and builds missing files again.
         for name in names(&aside)? {
             if name.starts_with(subjects::files::NAME_PREFIX) {
@@ -110,12 +110,12 @@ pub fn complete(
 }
 
 /// The subdirectory with a marker.
-fn source(directory: &Path) -> io::Result<Option<(PathBuf, Fork)>> {
+fn source(directory: &Path) -> io::Result<Option<(PathBuf, HistoryForkPoint)>> {
     for name in names(directory)? {
         let aside = directory.join(&name);
         if name.starts_with("removed-")
             && aside.is_dir()
-            && let Some(marker) = Marker::find(&aside)?
+            && let Some(marker) = ForkMarkerFile::find(&aside)?
         {
             return Ok(Some((aside, marker.fork)));
         }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use raftlog_executors::{
     ExecutionEffect, ExecutionNotice, ExecutorRequest, ExecutorSnapshotState, ExecutorStateLostError,
 };
-use raftlog_history::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
+use raftlog_history::{
+    CompressionJob, FetchError, HistoryForkPoint, LogEffect, LogNotice, TooManyPendingError,
+};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     LogOperation, OperationPosition, OutputBatch, ParkedSetReport, ReplicatorPosition, ReplicatorProgress,
@@ -26,9 +28,9 @@ pub enum ReplicatorCoreEffect {
     Disk(OpId, Op),
     /// Run this, preferably on another thread. [`ReplicatorCoreEvent::Compressed`](super::ReplicatorCoreEvent::Compressed) returns the result. Only one is pending at a
     /// time.
-    Compress(Compression),
+    Compress(CompressionJob),
     /// Carry this out, and return the result as [`ReplicatorCoreEvent::Searched`](super::ReplicatorCoreEvent::Searched).
-    Search(raftlog_history::Search),
+    Search(raftlog_history::ErasureChunkSearch),
     /// Send the position to the node, before anything else on the stream.
     Position(ReplicatorStreamId, ReplicatorPosition),
     /// Send the progress to the node. Only the latest progress matters.
@@ -84,7 +86,7 @@ pub enum ReplicatorCoreEffect {
         /// The reason, for users.
         why: String,
         /// The next start keeps the history up to here. Without it, the replicator starts empty.
-        fork: Option<Fork>,
+        fork: Option<HistoryForkPoint>,
     },
     /// The shutdown that [`ReplicatorCoreEvent::Stop`](super::ReplicatorCoreEvent::Stop) requested is complete.
     Stopped,
@@ -224,7 +226,7 @@ pub enum ReadIndexError {
     NoLeader,
     /// Too many reads are waiting.
     #[error(transparent)]
-    Busy(Busy),
+    Busy(TooManyPendingError),
 }
 
 /// Events that are printed in the log.

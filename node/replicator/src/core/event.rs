@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftlog_executors::ExecutorEvent;
-use raftlog_history::Compressed;
+use raftlog_history::CompressionResult;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ChunkRange, NodeHandshake, ReplicatorStreamId, ToReplicator};
 use raftlog_storage::{DiskError, OpId, Outcome};
@@ -42,7 +42,7 @@ pub enum ReplicatorCoreEvent {
     /// The result of an [`ReplicatorCoreEffect::Disk`](super::ReplicatorCoreEffect::Disk).
     Disk(OpId, Result<Outcome, DiskError>),
     /// The result of an [`ReplicatorCoreEffect::Compress`](super::ReplicatorCoreEffect::Compress).
-    Compressed(Compressed),
+    Compressed(CompressionResult),
     /// The result of an [`ReplicatorCoreEffect::Search`](super::ReplicatorCoreEffect::Search).
     Searched(BTreeSet<ChunkRange>),
     /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use raftlog_executors::{
     ExecutionCore, ExecutionCoreAccess, ExecutorEvent, ExecutorRequest, PARKING_FILES, ParkingCore,
 };
-use raftlog_history::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
+use raftlog_history::{
+    DiskReadPurpose, LogEvent, LogNotice, NodePairing, ReplicatorDurableState, ReplicatorLog, STORE_IDENTITY,
+};
 use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -31,8 +33,8 @@ use super::status::{ReplicatorCoreStatus, ReplicatorReadiness};
 #[derive(Debug)]
 pub struct ReplicatorCore {
     config: ReplicatorCoreConfig,
-    pairing: Pairing,
-    log: Log,
+    pairing: NodePairing,
+    log: ReplicatorLog,
     execution: ExecutionCore,
     parking: ParkingCore,
     link: NodeLink,
@@ -315,7 +317,7 @@ impl ReplicatorCore {
             durable_executed: self.progress().durable_executed_index,
             mark: self.execution.mark().map(|mark| mark.index),
             executes_in: self.execution.leader_term(),
-            snapshot_kept: compaction.kept(),
+            snapshot_kept: compaction.snapshot_kept(),
             persisted: writing.persisted(),
             executing_operations: self.execution.operations(),
             parked: self.parking.counts(),
@@ -414,7 +416,7 @@ impl ReplicatorCore {
         self.log.evict();
         self.link.report(self.progress(), &mut self.effects);
         let on_disk = self.log.writing().durable_executed();
-        let kept = self.log.compaction().kept();
+        let kept = self.log.compaction().snapshot_kept();
         self.link.serve_snapshot_request(&mut self.effects, |effects| {
             let (position, state) =
                 self.execution
@@ -746,7 +748,7 @@ impl ReplicatorCore {
     fn waits_for_executor(&self) -> bool {
         self.link.started().is_some()
             && self.execution.can_catch_up(self.log.commit().index)
-            && self.log.has_too_much_after(self.execution.executed().index)
+            && self.log.exceeds_unexecuted_limit(self.execution.executed().index)
     }
 
     /// Whether the executor must get no operations now. While the replicator takes nothing from its node,
@@ -884,29 +886,29 @@ impl ReplicatorCore {
                 self.fetches
                     .read_back(read, Err(damaged), &self.log.reader(), &mut self.effects);
             }
-            LogEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
+            LogEvent::DiskFull(full) => self.log.disk_full_changed(full, &mut self.effects),
         }
     }
 
-    fn read_back(&mut self, purpose: Purpose, operations: Vec<LogOperation>) {
+    fn read_back(&mut self, purpose: DiskReadPurpose, operations: Vec<LogOperation>) {
         match purpose {
-            Purpose::Execution => {
+            DiskReadPurpose::Execution => {
                 let commit = self.log.commit().index;
                 let is_paused = self.is_execution_paused();
                 self.execution
                     .run_read_back(operations, commit, is_paused, &mut self.effects);
             }
-            Purpose::Adoption => {
+            DiskReadPurpose::Adoption => {
                 self.execution
                     .adoption_read_back(&operations, self.log.base().index, &mut self.effects);
                 // If that was not the right operation, this begins anew.
                 self.adopt_when_known();
             }
-            Purpose::Mark => self.execution.mark_read_back(&operations),
-            Purpose::SubmissionEnd => self.execution.submission_end_read_back(&operations),
-            Purpose::Copy => self.parking.read_back(operations),
-            Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
-            Purpose::Fetch(read) => {
+            DiskReadPurpose::ExecutionMark => self.execution.mark_read_back(&operations),
+            DiskReadPurpose::SubmissionEnd => self.execution.submission_end_read_back(&operations),
+            DiskReadPurpose::ParkedCopy => self.parking.read_back(operations),
+            DiskReadPurpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
+            DiskReadPurpose::Fetch(read) => {
                 self.fetches
                     .read_back(read, Ok(operations), &self.log.reader(), &mut self.effects);
             }
@@ -921,8 +923,8 @@ impl ReplicatorCore {
     }
 
     /// The state that belongs on disk.
-    fn durable_state(&self) -> DurableState {
-        DurableState {
+    fn durable_state(&self) -> ReplicatorDurableState {
+        ReplicatorDurableState {
             cluster: self.pairing.cluster(),
             member: self.pairing.member(),
             executed: self.execution.executed_to_record(),

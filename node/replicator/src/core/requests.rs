@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_history::{Busy, DamagedChunk, FetchError, Purpose, Reader};
+use raftlog_history::{DamagedChunk, DiskReadPurpose, FetchError, LogReadView, TooManyPendingError};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, ReplicatorStreamId};
 
@@ -42,7 +42,7 @@ impl PendingFetches {
         from: OperationIndex,
         to: OperationIndex,
         bytes_max: usize,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let first = log.first_index();
@@ -56,11 +56,12 @@ impl PendingFetches {
         } else if let Some(operations) = log.cached(from, last_cached, bytes_max) {
             Ok(operations)
         } else if self.pending.len() >= self.pending_max {
-            Err(FetchError::Busy(Busy(self.pending.len())))
+            Err(FetchError::Busy(TooManyPendingError(self.pending.len())))
         } else {
             self.last_read += 1;
             self.pending.insert(self.last_read, id);
-            if let Some(operations) = log.read(Purpose::Fetch(self.last_read), from, last, bytes_max) {
+            if let Some(operations) = log.read(DiskReadPurpose::Fetch(self.last_read), from, last, bytes_max)
+            {
                 self.read_back(self.last_read, Ok(operations), log, effects);
             }
             return;
@@ -72,7 +73,7 @@ impl PendingFetches {
         &mut self,
         read: u64,
         result: Result<Vec<LogOperation>, DamagedChunk>,
-        log: &Reader<'_>,
+        log: &LogReadView<'_>,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) {
         let Some(id) = self.pending.remove(&read) else {
@@ -121,9 +122,10 @@ impl ReadIndexWaiters {
     ) {
         let count = self.waiting.len();
         effects.push(match stream {
-            _ if count >= self.waiting_max => {
-                ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::Busy(Busy(count))))
-            }
+            _ if count >= self.waiting_max => ReplicatorCoreEffect::ReadIndexReady(
+                id,
+                Err(ReadIndexError::Busy(TooManyPendingError(count))),
+            ),
             None => ReplicatorCoreEffect::ReadIndexReady(id, Err(ReadIndexError::NoLeader)),
             Some(stream) => {
                 self.waiting.insert(id, ReadIndexWait::ForNode);

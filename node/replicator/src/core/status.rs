@@ -2,7 +2,7 @@
 
 use raftlog_application::replicated_state::Parent;
 use raftlog_executors::ParkedCounts;
-use raftlog_history::{AuditStatus, ScrubSchedule};
+use raftlog_history::{ErasureAuditStatus, ScrubSchedule};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{ErasureProgress, OperationPosition, RetainedHistory};
 
@@ -71,7 +71,7 @@ pub struct ReplicatorCoreStatus {
     /// How far the erasures are applied to the files.
     pub erasure: ErasureProgress,
     /// Whether the completed erasures are still applied in all files.
-    pub audit: AuditStatus,
+    pub audit: ErasureAuditStatus,
     /// The scrubs of the chunks.
     pub scrubs: ScrubSchedule,
     /// The number of chunks that the pass of an erasure has yet to look at.

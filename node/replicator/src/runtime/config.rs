@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use raftlog_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
-use raftlog_history::Retention;
+use raftlog_history::RetentionLimits;
 use raftlog_net::address;
 use raftlog_process::hostname;
 use raftlog_raft::ids::NodeNumber;
@@ -28,7 +28,7 @@ pub(super) struct ReplicatorConfig {
     pub(super) data_dir: PathBuf,
     pub(super) executor: ExecutorConfig,
     pub(super) execute_on: ExecuteOn,
-    pub(super) retention: Retention,
+    pub(super) retention: RetentionLimits,
     /// `None`: as the data directory remembers it.
     pub(super) retain_all: Option<bool>,
     pub(super) replay: bool,
@@ -83,7 +83,7 @@ impl ReplicatorConfig {
                 .unwrap_or_else(|| PathBuf::from(format!("./data/q4node{node}"))),
             executor: ExecutorConfig::from_flags(flags.executor)?,
             execute_on: flags.execute_on,
-            retention: Retention {
+            retention: RetentionLimits {
                 operations: flags.retain_operations,
                 age: flags.retain_age,
                 bytes: flags.retain_bytes,
@@ -129,10 +129,10 @@ mod tests {
     #[test]
     fn retention_flags_are_read() {
         let none = config(&["--id", "1"]).unwrap();
-        assert_eq!(none.retention, Retention::default());
+        assert_eq!(none.retention, RetentionLimits::default());
         let args = "--id 1 --retain-operations 5 --retain-age 36h --retain-bytes 3MiB";
         let args: Vec<_> = args.split(' ').collect();
-        let expected = Retention {
+        let expected = RetentionLimits {
             operations: Some(5),
             age: Some(std::time::Duration::from_hours(36)),
             bytes: Some(3 << 20),

@@ -9,8 +9,8 @@ use raftlog_application::attributes::Envelope;
 use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
 use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
-use raftlog_history::committed::{CommittedLog, Origin, ReadError};
-use raftlog_history::subjects::{IndexSetup, Limits, SubjectIndex};
+use raftlog_history::committed::{CommittedLog, LogOrigin, LogReadError};
+use raftlog_history::subjects::{MemtableLimits, SubjectIndex, SubjectIndexConfig};
 use raftlog_history::{FetchError, ScrubSchedule};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -368,10 +368,10 @@ impl ReplicatorCoreHandle {
     pub(super) fn open_index(
         &self,
         directory: &Path,
-        limits: Limits,
+        limits: MemtableLimits,
     ) -> (SubjectIndex, impl Future<Output = ()> + use<>) {
         let status = self.status();
-        let setup = IndexSetup {
+        let setup = SubjectIndexConfig {
             node: status.node,
             directory: directory.to_owned(),
             limits,
@@ -408,14 +408,14 @@ impl CommittedLog for ReplicatorCoreHandle {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<LogOperation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, LogReadError> {
         operations(
             first,
             ReplicatorCoreHandle::fetch(self, first, last, bytes_max).await,
         )
     }
 
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError> {
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {
         Ok(operations(index, ReplicatorCoreHandle::look_up(self, index).await)?.pop())
     }
 
@@ -447,9 +447,9 @@ impl CommittedLog for ReplicatorCoreHandle {
         }
     }
 
-    fn origin(&self) -> Origin {
+    fn origin(&self) -> LogOrigin {
         let status = self.status();
-        Origin {
+        LogOrigin {
             cluster: status.cluster,
             parent: status.parent,
             // The replicator is not ready before its node has connected.
@@ -461,11 +461,11 @@ impl CommittedLog for ReplicatorCoreHandle {
 fn operations(
     from: OperationIndex,
     fetched: Result<FetchResult, ReplicatorShutdownError>,
-) -> Result<Vec<LogOperation>, ReadError> {
-    match fetched.map_err(|ReplicatorShutdownError| ReadError::Stopping)? {
+) -> Result<Vec<LogOperation>, LogReadError> {
+    match fetched.map_err(|ReplicatorShutdownError| LogReadError::Stopping)? {
         Ok((operations, _)) => Ok(operations),
-        Err(FetchError::Damaged(damaged)) => Err(ReadError::Damaged(damaged)),
-        Err(FetchError::Busy(busy)) => Err(ReadError::Busy(busy.into())),
-        Err(FetchError::Compacted { first }) => Err(ReadError::Dropped { from, first }),
+        Err(FetchError::Damaged(damaged)) => Err(LogReadError::Damaged(damaged)),
+        Err(FetchError::Busy(busy)) => Err(LogReadError::Busy(busy.into())),
+        Err(FetchError::Compacted { first }) => Err(LogReadError::Dropped { from, first }),
     }
 }

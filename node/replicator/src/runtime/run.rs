@@ -11,8 +11,8 @@ use raftlog_access::{AccessFiles, AccessGuard};
 use raftlog_executors::{ExecutorHost, ExecutorRuntime, ExecutorSetup};
 use raftlog_history::committed::CommittedLog as _;
 use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::Limits;
-use raftlog_history::{Executions, Kept, LogConfig, fork};
+use raftlog_history::subjects::MemtableLimits;
+use raftlog_history::{ForkExecutionPolicy, LogConfig, SharedHistoryOutcome, fork};
 use raftlog_net::listener::{self, ConnectionLimiter};
 use raftlog_process::signals::ShutdownSignals;
 use raftlog_process::volume::VolumeMonitor;
@@ -100,7 +100,7 @@ pub(super) async fn run(
 
     let stopping = CancellationToken::new();
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
-    let (subjects, upkeep) = handle.open_index(&config.data_dir, Limits::default());
+    let (subjects, upkeep) = handle.open_index(&config.data_dir, MemtableLimits::default());
     subjects.register(&mut registry);
     let reader = OperationReader::new(handle.clone(), subjects.clone());
     reader.register(&mut registry);
@@ -320,9 +320,9 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileDisk) -> anyhow::
     let node = config.node;
     let execution = config.executor.execution(node, config.execute_on);
     let executions = if execution.executor.has_state() || execution.parks {
-        Executions::Repeated
+        ForkExecutionPolicy::Repeated
     } else {
-        Executions::Kept
+        ForkExecutionPolicy::Kept
     };
     let forked = fork::complete(&config.data_dir, disk, executions).map_err(|error| {
         anyhow!(
@@ -331,13 +331,13 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileDisk) -> anyhow::
         )
     })?;
     match (forked, moved) {
-        (Some((aside, Kept::Through(index))), _) => info!(
+        (Some((aside, SharedHistoryOutcome::Through(index))), _) => info!(
             directory = %aside.display(),
             index = index.0,
             "Node {node}: its replicator keeps the operations up to index {index} for the recovered cluster; all its earlier data are in {}",
             aside.display()
         ),
-        (Some((aside, Kept::Nothing)), _) => tracing::warn!(
+        (Some((aside, SharedHistoryOutcome::Nothing)), _) => tracing::warn!(
             directory = %aside.display(),
             "Node {node}: its replicator begins anew, because it lacks the operation at which the cluster was recovered; keep {}, which \
              may be the only copy of the history, and see docs/operating/recovery.md",
@@ -348,7 +348,7 @@ fn resume_quarantine(config: &ReplicatorConfig, disk: &mut FileDisk) -> anyhow::
             "Node {node}: its replicator begins anew, what it held of another cluster is in {} now",
             aside.display()
         ),
-        (Some((_, Kept::Already)), _) | (None, None) => {}
+        (Some((_, SharedHistoryOutcome::AlreadyComplete)), _) | (None, None) => {}
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use raftlog_application::restored::is_after_erasure;
 use raftlog_core::{MemberIdentity, OfflineMember};
-use raftlog_history::{Fork, OfflineError, OfflineHistory, file_of, fork};
+use raftlog_history::{HistoryForkPoint, OfflineHistory, OfflineHistoryError, file_of, fork};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::{Binary, Identity};
@@ -97,7 +97,7 @@ impl ReplicatorDirectory {
         match held.fit {
             Fit::Continued => Ok(()),
             Fit::Until(position) => {
-                let fork = Fork {
+                let fork = HistoryForkPoint {
                     cluster: recovered.cluster,
                     index: position.index,
                     running_hash: position.running_hash,
@@ -184,7 +184,7 @@ fn fit(
     history: &mut OfflineHistory<'_>,
     damaged: &[ChunkRange],
     member: &OfflineMember,
-) -> Result<Fit, OfflineError> {
+) -> Result<Fit, OfflineHistoryError> {
     let is_same_cluster = [member.old_cluster(), member.identity().cluster].contains(&history.cluster);
     let before_log = member.before_log.operation_index;
     if is_same_cluster && history.commit() < before_log {

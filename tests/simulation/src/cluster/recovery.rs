@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
 use raftlog_executors::ExecutorSnapshotState;
-use raftlog_history::{Executions, Fork, keep_shared};
+use raftlog_history::{ForkExecutionPolicy, HistoryForkPoint, keep_shared};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
@@ -112,7 +112,7 @@ impl Cluster {
             .is_some_and(|own| !before.get(common).is_some_and(|kept| is_same(own, kept)));
         if differs {
             // The old cluster has replaced the end of this log. `raft-node recover` then records a fork where the log begins.
-            let fork = before.get(contents.log.after).map(|joint| Fork {
+            let fork = before.get(contents.log.after).map(|joint| HistoryForkPoint {
                 cluster: voter.cluster,
                 index: joint.index,
                 running_hash: joint.running_hash,
@@ -341,15 +341,15 @@ impl Pair {
     }
 
     /// Restarts the replicator in a new directory, as its runtime does. The first attempt may run out of space and lose power.
-    fn quarantine(&mut self, fork: Option<Fork>) -> anyhow::Result<()> {
+    fn quarantine(&mut self, fork: Option<HistoryForkPoint>) -> anyhow::Result<()> {
         let mut old = self.replicator_disk.clone();
         self.replicator_disk.wipe();
         if let Some(fork) = fork {
             let execution = &self.config.execution;
             let executions = if execution.executor.has_state() || execution.parks {
-                Executions::Repeated
+                ForkExecutionPolicy::Repeated
             } else {
-                Executions::Kept
+                ForkExecutionPolicy::Kept
             };
             let mut keep =
                 |new: &mut MemoryDisk| keep_shared(&mut old, new, fork, executions, &mut |_| false);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
 use raftlog_executors::scheduler::SchedulerParkingChange;
 use raftlog_executors::{ExecutionNotice, ExecutorEvent, ExecutorRequest, OperationRun};
-use raftlog_history::{LogNotice, Search};
+use raftlog_history::{ErasureChunkSearch, LogNotice};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{
     FromReplicator, LeadershipUpdate, LogOperation, OperationPosition, ReplicatorPosition, ToReplicator,
@@ -255,7 +255,7 @@ impl Cluster {
         self.agenda.add(at, target, Happening::Disk);
     }
 
-    fn search_soon(&mut self, number: NodeNumber, search: Search) {
+    fn search_soon(&mut self, number: NodeNumber, search: ErasureChunkSearch) {
         self.finish_soon(number, Happening::Search(search));
         self.hit_pass(number);
     }

@@ -6,7 +6,7 @@
 //! state is always connected, and continues after the recorded executed index.
 
 use raftlog_application::replicated_state::Parent;
-use raftlog_history::{Purpose, Reader};
+use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -132,7 +132,7 @@ impl ExecutorAttachment {
         &mut self,
         config: &ExecutionConfig,
         outstanding: &mut OutstandingOperations,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Result<(), ExecutorStateLostError> {
         let applied = match self.state {
@@ -148,7 +148,7 @@ impl ExecutorAttachment {
             self.adopt(position, config, outstanding, effects);
         } else if !self.reading {
             self.reading = true;
-            if let Some(operations) = log.read_one(Purpose::Adoption, applied) {
+            if let Some(operations) = log.read_one(DiskReadPurpose::Adoption, applied) {
                 self.read_back(&operations, log.base(), config, outstanding, effects);
             }
         }

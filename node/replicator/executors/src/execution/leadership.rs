@@ -12,7 +12,7 @@
 //! replicator needs the operations after it. This also limits the log: a node whose log is full of operations
 //! above the mark takes no more, and neither do the other nodes, since all keep the same operations.
 
-use raftlog_history::{Purpose, Reader};
+use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
@@ -186,7 +186,7 @@ impl ExecutionLeadership {
         &mut self,
         config: &ExecutionConfig,
         outstanding: &mut OutstandingOperations,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         self.find_mark(outstanding.executed(), log);
@@ -229,7 +229,7 @@ impl ExecutionLeadership {
         }
     }
 
-    fn find_mark(&mut self, executed: OperationPosition, log: &mut Reader<'_>) {
+    fn find_mark(&mut self, executed: OperationPosition, log: &mut LogReadView<'_>) {
         let index = self.announced.min(log.commit());
         if index <= self.mark.index {
             return;
@@ -238,7 +238,7 @@ impl ExecutionLeadership {
             self.mark = position;
         } else if !self.reading {
             self.reading = true;
-            if let Some(operations) = log.read_one(Purpose::Mark, index) {
+            if let Some(operations) = log.read_one(DiskReadPurpose::ExecutionMark, index) {
                 self.read_back(&operations);
             }
         }

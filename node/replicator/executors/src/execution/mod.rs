@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use anyhow::bail;
 use raftlog_application::replicated_state::Parent;
-use raftlog_history::{Log, Purpose, Reader};
+use raftlog_history::{DiskReadPurpose, LogReadView, ReplicatorLog};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicate_log::{LeadershipUpdate, LogOperation, OperationPosition};
@@ -208,7 +208,7 @@ impl ExecutionCore {
     }
 
     /// Hands out committed operations while the executor has room.
-    pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) {
+    pub fn execute_more(&mut self, log: &mut LogReadView<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.config.executor == ExecutorKind::None {
             return self.count_as_executed(log);
         }
@@ -225,7 +225,7 @@ impl ExecutionCore {
             }
             let last = last.min(first.saturating_add(count as u64));
             let cached = log.cached(first, last, bytes);
-            match cached.or_else(|| log.read(Purpose::Execution, first, last, bytes)) {
+            match cached.or_else(|| log.read(DiskReadPurpose::Execution, first, last, bytes)) {
                 Some(run) => self.hand_out(run, effects),
                 None => self.outstanding.begin_read(),
             }
@@ -233,7 +233,7 @@ impl ExecutionCore {
     }
 
     /// Does the work of the executor `none`: it moves the executed index to the commit index. No operation is read, so it takes constant time.
-    fn count_as_executed(&mut self, log: &Reader<'_>) {
+    fn count_as_executed(&mut self, log: &LogReadView<'_>) {
         let before = self.executed();
         let commit = log.commit();
         if before.index < commit && self.may_execute(commit) {
@@ -332,7 +332,7 @@ impl ExecutionCore {
     /// Continues after the executor's last applied operation, once its position is known.
     pub fn adopt_when_known(
         &mut self,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Result<(), ExecutorStateLostError> {
         self.attachment
@@ -397,7 +397,7 @@ impl ExecutionCore {
     }
 
     /// Moves the executed position to the mark, and begins to execute if the node leads.
-    pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) {
+    pub fn follow_marks(&mut self, log: &mut LogReadView<'_>, effects: &mut dyn ExecutionEffectSink) {
         if self.is_on_leader() {
             self.leadership
                 .follow_marks(&self.config, &mut self.outstanding, log, effects);
@@ -426,7 +426,7 @@ impl ExecutionCore {
 
     /// The operations that were executed before the cluster was restored count as executed as soon as they are committed, so that the
     /// commit position and the executed position reach the disk together. A state machine skips none, because it needs them for its state.
-    pub fn skip_restored(&mut self, log: &Log) {
+    pub fn skip_restored(&mut self, log: &ReplicatorLog) {
         let index = self.executed_by_parent.min(log.commit().index);
         if index > self.outstanding.given().index
             && !self.config.executor.has_state()
@@ -481,7 +481,7 @@ impl ExecutionCore {
         &mut self,
         on_disk: OperationPosition,
         kept: OperationIndex,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) -> Option<(OperationPosition, ExecutorSnapshotState)> {
         let executor = self.config.executor;
@@ -505,7 +505,7 @@ impl ExecutionCore {
     }
 
     /// Whether the operations that the executor was given are known to end with a whole submission.
-    fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
+    fn is_drained(&mut self, log: &mut LogReadView<'_>) -> bool {
         let given = self.outstanding.given();
         match self.outstanding.given_ends_submission() {
             Some(ends) => {
@@ -520,7 +520,7 @@ impl ExecutionCore {
     fn submission_end(
         &mut self,
         position: OperationPosition,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
     ) -> Option<OperationPosition> {
         plant!(
             self.config.planted,

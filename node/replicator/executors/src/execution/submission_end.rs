@@ -2,7 +2,7 @@
 //! not.
 
 use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_history::{Purpose, Reader};
+use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
@@ -40,7 +40,7 @@ impl SubmissionEndFinder {
     pub(super) fn at_or_before(
         &mut self,
         position: OperationPosition,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
     ) -> Option<OperationPosition> {
         if self.reading {
             return None;
@@ -73,7 +73,8 @@ impl SubmissionEndFinder {
             let next = search.next;
             let last = search.last;
             let cached = log.cached(next, last, OPERATION_BYTES_MAX);
-            let read = cached.or_else(|| log.read(Purpose::SubmissionEnd, next, last, OPERATION_BYTES_MAX));
+            let read =
+                cached.or_else(|| log.read(DiskReadPurpose::SubmissionEnd, next, last, OPERATION_BYTES_MAX));
             let Some(operations) = read else {
                 self.search = Some(search);
                 self.reading = true;

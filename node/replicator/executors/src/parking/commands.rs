@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_history::Busy;
+use raftlog_history::TooManyPendingError;
 use raftlog_raft::ids::OperationIndex;
 
 use super::durability::{DurabilityWait, ParkingDurability, ParkingSaveStep};
@@ -34,7 +34,7 @@ impl PendingAdminCommands {
         if self.0.len() >= COMMANDS_MAX {
             return effects.request(ExecutorRequest::CommandResult(
                 id,
-                Err(ExecutorCommandError::Busy(Busy(COMMANDS_MAX))),
+                Err(ExecutorCommandError::Busy(TooManyPendingError(COMMANDS_MAX))),
             ));
         }
         let skips = match command {

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use raftlog_application::parked::{OperationState, ParkedSet};
-use raftlog_history::{DurableState, Reader};
+use raftlog_history::{LogReadView, ReplicatorDurableState};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::{
@@ -131,7 +131,7 @@ impl ParkingCore {
     pub fn open(
         config: &ExecutionConfig,
         disk: &mut dyn Disk,
-        state: &DurableState,
+        state: &ReplicatorDurableState,
     ) -> Result<Self, OpenError> {
         let (store, manifest) = ParkingStore::open(config, disk)?;
         let mut settled = Arc::clone(store.set());
@@ -580,7 +580,7 @@ impl ParkingCore {
         is_urgent: bool,
         installs: Option<OperationIndex>,
         execution: &mut ExecutionCore,
-        log: &mut Reader<'_>,
+        log: &mut LogReadView<'_>,
         effects: &mut dyn ExecutionEffectSink,
     ) {
         loop {

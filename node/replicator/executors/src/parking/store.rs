@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use raftlog_application::parked::{ParkedSet, STATE_WITH_PARKED};
-use raftlog_history::{Purpose, Reader};
+use raftlog_history::{DiskReadPurpose, LogReadView};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
@@ -221,7 +221,11 @@ impl ParkingStore {
     }
 
     /// Takes the next steps. Returns whether a save is complete.
-    pub(super) fn advance(&mut self, log: &mut Reader<'_>, effects: &mut dyn ExecutionEffectSink) -> bool {
+    pub(super) fn advance(
+        &mut self,
+        log: &mut LogReadView<'_>,
+        effects: &mut dyn ExecutionEffectSink,
+    ) -> bool {
         if let Some((_, operations)) = self.load.take_if(|(unread, _)| unread.is_empty()) {
             effects.request(ExecutorRequest::Loaded(operations));
         }
@@ -258,7 +262,7 @@ impl ParkingStore {
     }
 
     /// Collects the next missing copies. An operation that the log no longer has was released later, or executed here.
-    fn copy_from_log(&mut self, log: &mut Reader<'_>) {
+    fn copy_from_log(&mut self, log: &mut LogReadView<'_>) {
         let mut bytes = 0;
         while let Some(ParkingStoreJob::Save {
             missing,
@@ -276,7 +280,7 @@ impl ParkingStore {
             } else {
                 log.cached(first, first, 1).or_else(|| {
                     let last = near.last().map_or(first, |last| log.commit().min(*last));
-                    log.read(Purpose::Copy, first, last, STEP_BYTES)
+                    log.read(DiskReadPurpose::ParkedCopy, first, last, STEP_BYTES)
                 })
             };
             match found {

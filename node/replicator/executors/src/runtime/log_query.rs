@@ -104,7 +104,7 @@ fn operation(
 
 #[cfg(test)]
 mod tests {
-    use raftlog_history::Busy;
+    use raftlog_history::TooManyPendingError;
     use raftlog_raft::ids::Term;
 
     use super::*;
@@ -174,7 +174,7 @@ mod tests {
             Err(ExecutorQueryRejection { why: QueryRejectionKind::OutOfRange, message: why }) if why.contains("index 5")
         ));
         assert!(matches!(
-            operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
+            operation(OperationIndex(3), Err(FetchError::Busy(TooManyPendingError(9)))),
             Err(ExecutorQueryRejection {
                 why: QueryRejectionKind::Busy,
                 ..

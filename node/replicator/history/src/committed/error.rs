@@ -9,7 +9,7 @@ use crate::log::chunks::DamagedChunk;
 
 /// Why a read cannot begin or go on.
 #[derive(Debug, Error)]
-pub enum ReadError {
+pub enum LogReadError {
     /// The log no longer has the operation.
     #[error(
         "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
@@ -38,7 +38,7 @@ pub enum ReadError {
         "resume_token is invalid or incomplete: pass it exactly as a replicator returned it, or give from_index instead"
     )]
     InvalidToken,
-    /// A token of another cluster cannot be judged yet.
+    /// A token of another cluster cannot be validated yet.
     #[error(
         "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator"
     )]
@@ -54,25 +54,25 @@ pub enum ReadError {
         /// The cluster of this log.
         ours: ClusterId,
     },
-    /// The token refers to another history, at or before this operation.
+    /// The token refers to a history that has diverged at or before this operation.
     #[error(
         "the log here differs from the log that resume_token refers to, at or before operation {0}: start again with from_index"
     )]
-    OtherPast(OperationIndex),
+    DivergedHistory(OperationIndex),
 }
 
-impl From<ReadError> for Status {
-    fn from(failed: ReadError) -> Self {
+impl From<LogReadError> for Status {
+    fn from(failed: LogReadError) -> Self {
         let (code, reason) = match failed {
-            ReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
+            LogReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
             // All clients try another member after this reason.
-            ReadError::Damaged(_) | ReadError::Erased => (Code::Unavailable, reason::NO_REPLICATOR),
-            ReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
-            ReadError::Stopping => (Code::Unavailable, reason::STOPPING),
-            ReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),
-            ReadError::UnknownOrigin => (Code::Unavailable, reason::NO_LEADER),
-            ReadError::WrongCluster { .. } => (Code::FailedPrecondition, reason::WRONG_CLUSTER),
-            ReadError::OtherPast(_) => (Code::FailedPrecondition, reason::OTHER_PAST),
+            LogReadError::Damaged(_) | LogReadError::Erased => (Code::Unavailable, reason::NO_REPLICATOR),
+            LogReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
+            LogReadError::Stopping => (Code::Unavailable, reason::STOPPING),
+            LogReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),
+            LogReadError::UnknownOrigin => (Code::Unavailable, reason::NO_LEADER),
+            LogReadError::WrongCluster { .. } => (Code::FailedPrecondition, reason::WRONG_CLUSTER),
+            LogReadError::DivergedHistory(_) => (Code::FailedPrecondition, reason::OTHER_PAST),
         };
         error::status(code, reason, failed.to_string())
     }

@@ -9,7 +9,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use tokio::sync::watch;
 
-pub use error::ReadError;
+pub use error::LogReadError;
 
 /// The committed operations.
 #[tonic::async_trait]
@@ -20,10 +20,10 @@ pub trait CommittedLog: Debug + Send + Sync {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<LogOperation>, ReadError>;
+    ) -> Result<Vec<LogOperation>, LogReadError>;
 
     /// One operation, if it is committed. Any number of callers may ask at once.
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError>;
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError>;
 
     /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
     fn commit(&self) -> watch::Receiver<OperationIndex>;
@@ -45,12 +45,12 @@ pub trait CommittedLog: Debug + Send + Sync {
     fn first_with_attributes(&self) -> OperationIndex;
 
     /// Where the log comes from.
-    fn origin(&self) -> Origin;
+    fn origin(&self) -> LogOrigin;
 }
 
 /// The origin of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Origin {
+pub struct LogOrigin {
     /// The cluster, once it is known.
     pub cluster: Option<ClusterId>,
     /// The cluster from which it was recovered.

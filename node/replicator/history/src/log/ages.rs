@@ -82,17 +82,17 @@ impl CommitTimes {
 
 /// The records, and the clock for them.
 #[derive(Debug, Default)]
-pub(crate) struct Ages {
+pub(crate) struct RetentionAgeTracker {
     times: Arc<CommitTimes>,
     /// The latest time so far. It never decreases.
     latest: u64,
     /// How far the clock was set back and has not caught up.
     set_back: u64,
     /// Operations up to here are older than the limit.
-    aged: OperationIndex,
+    expired_through: OperationIndex,
 }
 
-impl Ages {
+impl RetentionAgeTracker {
     pub(crate) fn new(times: Arc<CommitTimes>) -> Self {
         Self {
             latest: times.0.last().map_or(0, |last| last.millis),
@@ -107,8 +107,8 @@ impl Ages {
     }
 
     /// Operations up to here are older than the limit.
-    pub(crate) fn aged(&self) -> OperationIndex {
-        self.aged
+    pub(crate) fn expired_through(&self) -> OperationIndex {
+        self.expired_through
     }
 
     /// The age of an operation at the last tick, as far as it counts towards the limit.
@@ -118,9 +118,9 @@ impl Ages {
     }
 
     /// Forgets all records, because a snapshot replaced the log.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.times = Arc::default();
-        self.aged = OperationIndex(0);
+        self.expired_through = OperationIndex(0);
     }
 
     /// Takes the time of the clock. The log begins after `dropped` and is committed up to `commit`.
@@ -155,7 +155,7 @@ impl Ages {
             }
         }
         let aged = self.times.0.iter().take_while(|time| is_aged(time)).last();
-        self.aged = aged.map_or(OperationIndex(0), |time| time.index);
+        self.expired_through = aged.map_or(OperationIndex(0), |time| time.index);
     }
 
     /// Returns a time that never decreases. A clock that was set back continues from the latest time, so that
@@ -179,7 +179,7 @@ mod tests {
 
     const AGE: Duration = Duration::from_secs(32);
 
-    fn pairs(ages: &Ages) -> Vec<(u64, u64)> {
+    fn pairs(ages: &RetentionAgeTracker) -> Vec<(u64, u64)> {
         ages.times
             .0
             .iter()
@@ -201,10 +201,10 @@ mod tests {
 
     /// Ticks with clock and commit index on an uncompacted log. Returns the index up to which operations are
     /// too old after each tick.
-    fn climb(ages: &mut Ages, ticks: &[(u64, u64)]) -> Vec<u64> {
+    fn run_ticks(ages: &mut RetentionAgeTracker, ticks: &[(u64, u64)]) -> Vec<u64> {
         let tick = |&(clock, commit): &(u64, u64)| {
             ages.tick(clock, AGE, OperationIndex(0), OperationIndex(commit));
-            ages.aged().0
+            ages.expired_through().0
         };
         ticks.iter().map(tick).collect()
     }
@@ -251,33 +251,37 @@ mod tests {
                 &[0, 0, 0],
             ),
         ] {
-            assert_eq!(climb(&mut Ages::default(), ticks), expected, "{name}");
+            assert_eq!(
+                run_ticks(&mut RetentionAgeTracker::default(), ticks),
+                expected,
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn ages_survive_a_restart_even_if_the_clock_was_set_back() {
         for (clock, expected) in [(36_999, 0), (37_000, 7), (1_000, 0), (0, 0), (u64::MAX, 7)] {
-            let mut ages = Ages::new(Arc::new(commit_times(&[(7, 5_000)])));
+            let mut ages = RetentionAgeTracker::new(Arc::new(commit_times(&[(7, 5_000)])));
             ages.tick(clock, AGE, OperationIndex(0), OperationIndex(7));
-            assert_eq!(ages.aged(), OperationIndex(expected), "{clock}");
+            assert_eq!(ages.expired_through(), OperationIndex(expected), "{clock}");
             assert_eq!(pairs(&ages), [(7, 5_000)], "nothing is written for nothing");
         }
     }
 
     #[test]
     fn number_of_records_is_limited_and_useless_records_are_removed() {
-        let mut ages = Ages::default();
+        let mut ages = RetentionAgeTracker::default();
         for second in 0..1_000 {
             ages.tick(second * 1_000, AGE, OperationIndex(0), OperationIndex(second + 1));
             assert!(ages.times.0.len() <= 34, "{}", ages.times.0.len());
         }
-        assert_eq!(ages.aged(), OperationIndex(968));
+        assert_eq!(ages.expired_through(), OperationIndex(968));
         ages.tick(999_500, AGE, OperationIndex(990), OperationIndex(1_000));
-        assert_eq!(ages.aged(), OperationIndex(0));
+        assert_eq!(ages.expired_through(), OperationIndex(0));
         assert_eq!(pairs(&ages).first(), Some(&(991, 990_000)));
         // With a limit that changes.
-        let mut ages = Ages::default();
+        let mut ages = RetentionAgeTracker::default();
         for step in 0..10_000 {
             let age = if step < 5_000 {
                 AGE

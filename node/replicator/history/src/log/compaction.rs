@@ -9,18 +9,18 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::Wal;
 
-use super::ages::{Ages, CommitTimes};
-use super::chunks::Chunks;
+use super::ages::{CommitTimes, RetentionAgeTracker};
+use super::chunks::ChunkStore;
 use super::record::OperationRecord;
 use super::retention::{self, LogSize};
 use crate::config::LogConfig;
 
 /// Decides how much of the log is dropped.
 #[derive(Debug, Default)]
-pub struct Compaction {
+pub struct LogCompactionState {
     /// The node has said that it needs nothing at or below this index. It may be beyond this log.
-    pub(super) kept: OperationIndex,
-    pub(super) ages: Ages,
+    pub(super) snapshot_kept: OperationIndex,
+    pub(super) ages: RetentionAgeTracker,
     pub(super) volume_bytes: u64,
     /// Maximum size of the log that is kept for clients that watch; at most a share of `volume_bytes`.
     room_bytes: u64,
@@ -31,10 +31,10 @@ pub struct Compaction {
     reading: bool,
 }
 
-impl Compaction {
+impl LogCompactionState {
     pub(super) fn new(ages: Arc<CommitTimes>, volume_bytes: u64) -> Self {
         Self {
-            ages: Ages::new(ages),
+            ages: RetentionAgeTracker::new(ages),
             volume_bytes,
             room_bytes: retention::share_of(volume_bytes),
             ..Self::default()
@@ -42,8 +42,8 @@ impl Compaction {
     }
 
     /// The node needs no operation up to this index.
-    pub fn kept(&self) -> OperationIndex {
-        self.kept
+    pub fn snapshot_kept(&self) -> OperationIndex {
+        self.snapshot_kept
     }
 
     /// Maximum size of the log that is kept for clients.
@@ -64,7 +64,7 @@ impl Compaction {
         let default_bytes = retention::default_bytes(self.volume_bytes);
         LogSize {
             commit,
-            aged: self.ages.aged(),
+            expired_through: self.ages.expired_through(),
             trailing_bytes: config.trailing_bytes.unwrap_or(default_bytes),
             room_bytes: self.room_bytes,
             disk_full,
@@ -76,7 +76,7 @@ impl Compaction {
     pub(super) fn begin(
         &mut self,
         wal: &mut Wal<OperationRecord>,
-        chunks: &Chunks,
+        chunks: &ChunkStore,
         config: &LogConfig,
         executed: OperationIndex,
         commit: OperationIndex,
@@ -85,7 +85,7 @@ impl Compaction {
         if self.reading {
             return None;
         }
-        let needless = self.kept.min(executed);
+        let needless = self.snapshot_kept.min(executed);
         let allowance = config
             .retention
             .allowance(&self.log_size(config, commit, disk_full));

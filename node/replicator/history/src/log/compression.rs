@@ -9,15 +9,15 @@ use raftlog_replicate_log::erasure::ErasureMask;
 use raftlog_replicate_log::{ChunkRange, LogOperation, OperationPosition};
 use raftlog_storage::Op;
 
-use super::chunks::{Problem, StoredChunk, file_of};
+use super::chunks::{ChunkFileError, StoredChunk, file_of};
 use super::erasure::audit::{InspectedChunk, inspect};
 
 /// Work on a chunk.
 #[derive(Debug)]
-pub struct Compression(pub(super) Work);
+pub struct CompressionJob(pub(super) CompressionJobKind);
 
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum CompressionJobKind {
     /// Add as many of these operations as fit.
     Add(Box<ChunkBuilder>, Vec<LogOperation>),
     /// Complete the chunk for this owner.
@@ -37,62 +37,76 @@ pub(super) enum Work {
     },
 }
 
-/// The result of a [`Compression`], for [`Log::compressed`](super::Log::compressed).
+/// The result of a [`CompressionJob`], for [`ReplicatorLog::compressed`](super::ReplicatorLog::compressed).
 #[derive(Debug)]
-pub struct Compressed(pub(super) Result<Built, ChunkCorruption>);
+pub struct CompressionResult(pub(super) Result<CompressionOutput, ChunkCorruption>);
 
 #[derive(Debug)]
-pub(super) enum Built {
+pub(super) enum CompressionOutput {
     Open(Box<ChunkBuilder>),
-    Complete(NewChunk),
-    Rewritten(ChunkRange, Result<Option<Bytes>, Problem>),
-    Inspected(ChunkRange, Result<InspectedChunk, Problem>),
+    Complete(UnwrittenChunk),
+    Rewritten(ChunkRange, Result<Option<Bytes>, ChunkFileError>),
+    Inspected(ChunkRange, Result<InspectedChunk, ChunkFileError>),
 }
 
 /// A chunk that is not on disk yet.
 #[derive(Debug, Clone)]
-pub(super) struct NewChunk {
+pub(super) struct UnwrittenChunk {
     range: ChunkRange,
     pub(super) last: OperationPosition,
     bytes: Bytes,
 }
 
-impl Compression {
+impl CompressionJob {
     /// Does the work, which takes some milliseconds.
-    pub fn run(self) -> Compressed {
-        Compressed(match self.0 {
-            Work::Add(builder, operations) => add(builder, operations),
-            Work::Finish(builder, owner) => NewChunk::of(*builder, owner).map(Built::Complete),
-            Work::Rewrite { chunk, bytes, mask } => {
-                let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
-                Ok(Built::Rewritten(chunk, rewritten.map_err(Problem::from)))
+    pub fn run(self) -> CompressionResult {
+        CompressionResult(match self.0 {
+            CompressionJobKind::Add(builder, operations) => add(builder, operations),
+            CompressionJobKind::Finish(builder, owner) => {
+                UnwrittenChunk::of(*builder, owner).map(CompressionOutput::Complete)
             }
-            Work::Inspect {
+            CompressionJobKind::Rewrite { chunk, bytes, mask } => {
+                let rewritten = raftlog_chunk::rewrite(&bytes, &mask);
+                Ok(CompressionOutput::Rewritten(
+                    chunk,
+                    rewritten.map_err(ChunkFileError::from),
+                ))
+            }
+            CompressionJobKind::Inspect {
                 chunk,
                 owner,
                 bytes,
                 mask,
-            } => Ok(Built::Inspected(chunk, inspect(chunk, owner, &bytes, &mask))),
+            } => Ok(CompressionOutput::Inspected(
+                chunk,
+                inspect(chunk, owner, &bytes, &mask),
+            )),
         })
     }
 
     /// Whether it belongs to an erasure, which no writer waits for.
     pub fn is_erasure(&self) -> bool {
-        matches!(self.0, Work::Rewrite { .. } | Work::Inspect { .. })
+        matches!(
+            self.0,
+            CompressionJobKind::Rewrite { .. } | CompressionJobKind::Inspect { .. }
+        )
     }
 }
 
-fn add(mut builder: Box<ChunkBuilder>, operations: Vec<LogOperation>) -> Result<Built, ChunkCorruption> {
+fn add(
+    mut builder: Box<ChunkBuilder>,
+    operations: Vec<LogOperation>,
+) -> Result<CompressionOutput, ChunkCorruption> {
     for operation in operations {
         if builder.is_full() {
             break;
         }
         builder.push(operation)?;
     }
-    Ok(Built::Open(builder))
+    Ok(CompressionOutput::Open(builder))
 }
 
-impl NewChunk {
+impl UnwrittenChunk {
     pub(super) fn of(builder: ChunkBuilder, owner: MemberId) -> Result<Self, ChunkCorruption> {
         let last = builder.last();
         let range = ChunkRange {

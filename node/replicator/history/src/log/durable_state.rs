@@ -15,7 +15,7 @@ use crate::log::ages::CommitTimes;
 /// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log
 /// continues there.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DurableState {
+pub struct ReplicatorDurableState {
     /// Absent until the replicator has met a node.
     pub cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
@@ -38,13 +38,13 @@ pub struct DurableState {
     /// The operation after `base` belongs to the same submission.
     pub base_continues: bool,
     /// Present from feature level 5 on, if the replicator has kept all operations since.
-    pub sealed: Option<Sealed>,
+    pub sealed: Option<SealedHistoryState>,
 }
 
 /// The state of the chunks. It says which files must exist, so a missing chunk is never taken for dropped history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sealed {
-    /// The chunks hold the operations after [`DurableState::base`] up to here, and the segments hold the rest. It is at least the base.
+pub struct SealedHistoryState {
+    /// The chunks hold the operations after [`ReplicatorDurableState::base`] up to here, and the segments hold the rest. It is at least the base.
     pub last: OperationPosition,
     /// The node relies on this replicator to keep all operations.
     pub is_promised: bool,
@@ -58,7 +58,7 @@ pub struct Sealed {
     pub erased_through: OperationIndex,
 }
 
-impl Sealed {
+impl SealedHistoryState {
     /// The state with chunks up to `last`, and without a promise.
     pub(crate) fn through(last: OperationPosition) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Sealed {
     }
 }
 
-/// With chunks. Version 0.3.0 refuses it, instead of taking sealed history for dropped.
+/// With chunks. Version 0.3.0 rejects it, instead of taking sealed history for dropped.
 const VERSION: u8 = 6;
 /// A flag of [`VERSION`].
 const IS_PROMISED: u8 = 4;
@@ -91,7 +91,7 @@ const VERSION_WITHOUT_AGES: u8 = 2;
 /// Without a base: the log is not compacted.
 const VERSION_WITHOUT_BASE: u8 = 1;
 
-impl DurableState {
+impl ReplicatorDurableState {
     /// The position after which the segments begin.
     pub(crate) fn before_segments(&self) -> OperationPosition {
         self.sealed.map_or(self.base, |sealed| sealed.last)
@@ -112,7 +112,7 @@ impl DurableState {
         self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0
     }
 
-    /// See [`Sealed::is_promised`].
+    /// See [`SealedHistoryState::is_promised`].
     pub fn is_promised(&self) -> bool {
         self.sealed.is_some_and(|sealed| sealed.is_promised)
     }
@@ -121,7 +121,7 @@ impl DurableState {
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
     ///
     /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
-    /// always the ages. Version 6 has the two positions and the three indexes of [`Sealed`] before the ages.
+    /// always the ages. Version 6 has the two positions and the three indexes of [`SealedHistoryState`] before the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
         let version = match (self.mark, self.ages.is_empty()) {
@@ -215,7 +215,7 @@ impl DurableState {
         };
         let mark = (flags & HAS_MARK != 0).then(&mut position).transpose()?;
         let sealed = match version {
-            VERSION => Some(Sealed {
+            VERSION => Some(SealedHistoryState {
                 last: position()?,
                 is_promised: flags & IS_PROMISED != 0,
                 unverified: position()?,
@@ -255,7 +255,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::log::ages::Ages;
+    use crate::log::ages::RetentionAgeTracker;
 
     fn position(index: u64) -> OperationPosition {
         OperationPosition {
@@ -266,20 +266,20 @@ mod tests {
         }
     }
 
-    fn state(ages: Arc<CommitTimes>) -> DurableState {
-        DurableState {
+    fn state(ages: Arc<CommitTimes>) -> ReplicatorDurableState {
+        ReplicatorDurableState {
             cluster: ClusterId::new(5),
             member: None,
             base: position(7),
             commit: position(9),
             executed: position(8),
             ages,
-            ..DurableState::default()
+            ..ReplicatorDurableState::default()
         }
     }
 
     fn commit_times() -> Arc<CommitTimes> {
-        let mut ages = Ages::default();
+        let mut ages = RetentionAgeTracker::default();
         ages.tick(
             1_000,
             Duration::from_secs(32),
@@ -297,15 +297,15 @@ mod tests {
 
     #[test]
     fn state_survives_a_round_trip_and_invalid_states_are_refused() {
-        let marked = DurableState {
+        let marked = ReplicatorDurableState {
             mark: Some(position(7)),
             ..state(commit_times())
         };
-        let only_marked = DurableState {
+        let only_marked = ReplicatorDurableState {
             mark: Some(position(7)),
             ..state(Arc::default())
         };
-        let with_attributes = |state: &DurableState| DurableState {
+        let with_attributes = |state: &ReplicatorDurableState| ReplicatorDurableState {
             commit: OperationPosition {
                 attributes_hash: 4,
                 ..state.commit
@@ -325,16 +325,16 @@ mod tests {
         ] {
             let bytes = state.encode();
             assert_eq!(bytes[0], version);
-            assert_eq!(DurableState::decode(bytes.clone()).unwrap(), state);
+            assert_eq!(ReplicatorDurableState::decode(bytes.clone()).unwrap(), state);
             for length in 0..bytes.len() {
                 assert!(
-                    DurableState::decode(bytes.slice(..length)).is_err(),
+                    ReplicatorDurableState::decode(bytes.slice(..length)).is_err(),
                     "{length} bytes"
                 );
             }
-            assert!(DurableState::decode([&bytes[..], b"x"].concat().into()).is_err());
+            assert!(ReplicatorDurableState::decode([&bytes[..], b"x"].concat().into()).is_err());
             for version in [0, 6, 9] {
-                assert!(DurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
+                assert!(ReplicatorDurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
             }
         }
     }
@@ -348,8 +348,8 @@ mod tests {
         let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
         let base = OperationPosition::default();
         assert_eq!(
-            DurableState::decode(before.into()).unwrap(),
-            DurableState { base, ..state }
+            ReplicatorDurableState::decode(before.into()).unwrap(),
+            ReplicatorDurableState { base, ..state }
         );
     }
 }

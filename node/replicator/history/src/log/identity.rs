@@ -6,14 +6,14 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
 
-use crate::effect::{Effects, LogEffect};
+use crate::effect::{LogEffect, LogEffectSink};
 
 /// ID of the operation that writes the identity file. Those of the log count from 1.
 pub const STORE_IDENTITY: OpId = OpId(u64::MAX);
 
-/// Whom the data directory belongs to.
+/// The cluster and the member that the data directory belongs to.
 #[derive(Debug)]
-pub struct Pairing {
+pub struct NodePairing {
     /// Absent until the replicator has met a node. It changes only to a cluster that was recovered from it.
     cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
@@ -22,7 +22,7 @@ pub struct Pairing {
     storing: Option<Identity>,
 }
 
-impl Pairing {
+impl NodePairing {
     pub(super) fn new(stored: Identity) -> Self {
         Self {
             cluster: stored.cluster,
@@ -54,7 +54,7 @@ impl Pairing {
     }
 
     /// A batch of the log is on disk, so the identity file may record that there is a log.
-    pub fn store(&mut self, effects: &mut dyn Effects) {
+    pub fn store(&mut self, effects: &mut dyn LogEffectSink) {
         let wanted = Identity {
             cluster: self.cluster,
             paired: self.member,

@@ -29,22 +29,22 @@ use raftlog_time::UnixMicros;
 
 use super::config::LogConfig;
 use super::effect::{LogEffect, LogEvent, LogNotice};
-use crate::effect::Effects;
+use crate::effect::LogEffectSink;
 use chain::TimedPosition;
-use chunks::{Chunks, ScrubSchedule};
-use compaction::Compaction;
-use durable_state::{DurableState, Sealed};
-use erasure::{AUDIT_CHUNK, ERASE_CHUNK, Erasures};
-use reader::Reader;
-use reading::Reading;
+use chunks::{ChunkStore, ScrubSchedule};
+use compaction::LogCompactionState;
+use durable_state::{ReplicatorDurableState, SealedHistoryState};
+use erasure::{AUDIT_CHUNK, ERASE_CHUNK, LogErasureState};
+use reader::LogReadView;
+use reading::PendingDiskReads;
 use record::OperationRecord;
-use request::Purpose;
-use retention::Distance;
-use sealing::{STORE_CHUNK, Sealing};
+use request::DiskReadPurpose;
+use retention::DistanceFromTail;
+use sealing::{ChunkSealingState, STORE_CHUNK};
 use tail::LogTail;
-use writing::Writing;
+use writing::WalWriteState;
 
-/// The time between two calls of [`Log::check_chunks`].
+/// The time between two calls of [`ReplicatorLog::check_chunks`].
 pub const CHUNK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
 const UNEXECUTED_SEGMENTS: u64 = 3;
@@ -54,45 +54,45 @@ const WAKES_PER_RETRY: u64 = 10;
 /// The operations, and how far they are committed, written and compacted. In every state,
 /// `durable base ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
 #[derive(Debug)]
-pub struct Log {
+pub struct ReplicatorLog {
     config: LogConfig,
     wal: Wal<OperationRecord>,
-    chunks: Chunks,
+    chunks: ChunkStore,
     /// Present once sealing is permitted. Only its end and its promise are current: `chunks` and `erasures` have the rest.
-    sealed: Option<Sealed>,
-    sealing: Sealing,
+    sealed: Option<SealedHistoryState>,
+    sealing: ChunkSealingState,
     /// See [`sealing`].
     sealing_debt: usize,
-    erasures: Erasures,
+    erasures: LogErasureState,
     /// The last attempt to write a chunk has found the disk full.
     lacks_space_for_chunk: bool,
-    reading: Reading,
+    reading: PendingDiskReads,
     wakes: u64,
-    /// Its first position is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
+    /// Its first position is `commit`, except between [`ReplicatorLog::commit_to`] and [`ReplicatorLog::finish_commit`].
     tail: LogTail,
     /// The history may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
     /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
     base: OperationPosition,
     /// The operation after `base` belongs to the same submission.
     base_continues: bool,
-    /// See [`DurableState::attributes_from`].
+    /// See [`ReplicatorDurableState::attributes_from`].
     attributes_from: OperationIndex,
     /// The last committed operation. It never decreases, and nothing at or below it is replaced.
     commit: OperationPosition,
-    writing: Writing,
-    compaction: Compaction,
+    writing: WalWriteState,
+    compaction: LogCompactionState,
     /// The write of a snapshot that replaces the log, and the state in it, whose base is above `commit`.
     /// Meanwhile the log ends at `commit`, and nothing else is written.
-    installing: Option<(Ticket, DurableState)>,
+    installing: Option<(Ticket, ReplicatorDurableState)>,
 }
 
-impl Log {
+impl ReplicatorLog {
     fn recovered(
         config: LogConfig,
         mut wal: Wal<OperationRecord>,
-        chunks: Chunks,
+        chunks: ChunkStore,
         tail: LogTail,
-        state: DurableState,
+        state: ReplicatorDurableState,
         volume_bytes: u64,
     ) -> Self {
         // The process may have ended after it wrote the state and before it compacted the log.
@@ -113,19 +113,19 @@ impl Log {
             wal,
             chunks,
             sealed: state.sealed,
-            sealing: Sealing::NotBegun,
+            sealing: ChunkSealingState::NotBegun,
             sealing_debt: 0,
-            erasures: Erasures::default(),
+            erasures: LogErasureState::default(),
             lacks_space_for_chunk: false,
-            reading: Reading::default(),
+            reading: PendingDiskReads::default(),
             wakes: 0,
             base: state.base,
             base_continues: state.base_continues,
             attributes_from: state.attributes_from,
             commit: state.commit,
-            writing: Writing::new(tail.last().index, state),
+            writing: WalWriteState::new(tail.last().index, state),
             tail,
-            compaction: Compaction::new(ages.unwrap_or_default(), volume_bytes),
+            compaction: LogCompactionState::new(ages.unwrap_or_default(), volume_bytes),
             installing: None,
         }
     }
@@ -192,16 +192,16 @@ impl Log {
         self.tail.position(index)
     }
 
-    /// Like [`Log::position`], with the time.
+    /// Like [`ReplicatorLog::position`], with the time.
     pub fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
         self.tail.timed_position(index)
     }
 
     /// The log's part of the state that belongs on disk. `cluster`, `member`, `executed` and `mark` are placeholders, which the caller
     /// must replace.
-    pub fn durable_state(&self) -> DurableState {
+    pub fn durable_state(&self) -> ReplicatorDurableState {
         let commit = self.timed_position(self.commit.index);
-        DurableState {
+        ReplicatorDurableState {
             cluster: None,
             member: None,
             base: self.base,
@@ -212,7 +212,7 @@ impl Log {
             attributes_from: self.attributes_from,
             commit_time: commit.expect("there is always the commit position").time,
             base_continues: self.base_continues,
-            sealed: self.sealed.map(|sealed| Sealed {
+            sealed: self.sealed.map(|sealed| SealedHistoryState {
                 unverified: self.chunks.bookmark(),
                 last_erasure: self.erasures.last,
                 erased_through: self.erasures.erased_through,
@@ -257,7 +257,7 @@ impl Log {
 
     /// The size of all chunks.
     pub fn chunk_bytes(&self) -> u64 {
-        self.chunks.row().bytes()
+        self.chunks.catalog().bytes()
     }
 
     /// The size of the chunks and segments that the start has skipped, and that are not checked yet.
@@ -289,7 +289,7 @@ impl Log {
         self.chunks.list();
     }
 
-    /// Whether [`Log::audit_status`] may still lack the result of [`Log::list_chunks`].
+    /// Whether [`ReplicatorLog::audit_status`] may still lack the result of [`ReplicatorLog::list_chunks`].
     pub fn is_listing_chunks(&self) -> bool {
         self.chunks.is_listing()
     }
@@ -300,13 +300,13 @@ impl Log {
         self.tick_audit();
     }
 
-    /// How much is on disk.
-    pub fn writing(&self) -> &Writing {
+    /// The state of writes: how much of the log is on disk.
+    pub fn writing(&self) -> &WalWriteState {
         &self.writing
     }
 
-    /// How much is kept.
-    pub fn compaction(&self) -> &Compaction {
+    /// The state of compaction: how much of the log is retained.
+    pub fn compaction(&self) -> &LogCompactionState {
         &self.compaction
     }
 
@@ -319,7 +319,7 @@ impl Log {
         let first = self.first_index();
         let commit = self.commit.index;
         let operations = commit.since(index);
-        let distance = Distance {
+        let distance = DistanceFromTail {
             operations,
             bytes: operations.saturating_mul(self.wal.bytes_per_record_from(index.max(first))),
             age: if index < first {
@@ -335,8 +335,8 @@ impl Log {
     }
 
     /// A view that cannot change the log.
-    pub fn reader(&mut self) -> Reader<'_> {
-        Reader(self)
+    pub fn reader(&mut self) -> LogReadView<'_> {
+        LogReadView(self)
     }
 
     /// Whether a snapshot is being written that replaces the log.
@@ -351,7 +351,7 @@ impl Log {
     }
 
     /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
-    pub fn has_too_much_after(&self, executed: OperationIndex) -> bool {
+    pub fn exceeds_unexecuted_limit(&self, executed: OperationIndex) -> bool {
         let segment = self.wal.segment_bytes();
         let bytes_max = self
             .config
@@ -368,7 +368,7 @@ impl Log {
         } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
             self.attributes_from = operation.index;
         }
-        self.writing.took(&operation);
+        self.writing.operation_added(&operation);
         self.erasures.pending.note(&operation);
         if self.is_sealing() {
             self.sealing_debt += operation.weight();
@@ -377,21 +377,21 @@ impl Log {
     }
 
     /// Truncates the log from `from` on, which must be above the commit index.
-    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn Effects) {
+    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn LogEffectSink) {
         if from > self.last().index {
             return;
         }
         let dropped = self.tail.truncate(from);
         self.writing.truncated(from, &dropped);
         self.erasures.pending.truncate(from);
-        effects.push(LogEffect::Notice(LogNotice::Cut {
+        effects.push(LogEffect::Notice(LogNotice::Truncated {
             node: self.config.node,
             from,
         }));
     }
 
     /// Advances the commit index to an operation in the log. The positions before it stay known until
-    /// [`Log::finish_commit`], which spares execution a read from disk.
+    /// [`ReplicatorLog::finish_commit`], which spares execution a read from disk.
     pub fn commit_to(&mut self, index: OperationIndex) {
         assert!(index > self.commit.index, "the commit index never decreases");
         self.commit = self
@@ -401,7 +401,7 @@ impl Log {
     }
 
     /// Forgets the positions before the commit index, and reports that index.
-    pub fn finish_commit(&mut self, effects: &mut dyn Effects) {
+    pub fn finish_commit(&mut self, effects: &mut dyn LogEffectSink) {
         self.tail.forget_positions_below(self.commit.index);
         effects.push(LogEffect::Committed {
             commit: self.commit.index,
@@ -410,26 +410,31 @@ impl Log {
     }
 
     /// Whether the operations or `state` differ from the last write.
-    fn has_to_write(&self, state: &DurableState) -> bool {
+    fn has_to_write(&self, state: &ReplicatorDurableState) -> bool {
         !self.is_installing() && self.writing.is_behind(self.last().index, state)
     }
 
     /// Whether all operations and `state` are on disk.
-    pub fn is_written(&self, state: &DurableState) -> bool {
+    pub fn is_written(&self, state: &ReplicatorDurableState) -> bool {
         !self.has_to_write(state) && self.writing.is_idle() && !self.is_installing()
     }
 
     /// Writes the operations and `state`, if anything has changed.
-    pub fn write(&mut self, state: &DurableState) {
+    pub fn write(&mut self, state: &ReplicatorDurableState) {
         if self.has_to_write(state) {
             self.writing.write(&mut self.wal, &self.tail, state.clone());
         }
     }
 
     /// Writes at once if that is urgent or enough is waiting. Otherwise asks to be woken later.
-    pub fn write_when_due(&mut self, state: &DurableState, is_urgent: bool, effects: &mut dyn Effects) {
+    pub fn write_when_due(
+        &mut self,
+        state: &ReplicatorDurableState,
+        is_urgent: bool,
+        effects: &mut dyn LogEffectSink,
+    ) {
         // The next chunk waits for the state with the previous one.
-        let delays_sealing = matches!(self.sealing, Sealing::ToStore(_)) && self.writing.is_idle();
+        let delays_sealing = matches!(self.sealing, ChunkSealingState::ToStore(_)) && self.writing.is_idle();
         if is_urgent || delays_sealing || self.writing.unwritten_bytes() >= self.config.write_bytes {
             self.write(state);
         }
@@ -442,7 +447,7 @@ impl Log {
 
     /// Asks to be woken when a delayed write is due, or the next attempt on a full disk. The caller uses the timer of the log for
     /// writes of its own, so `is_disk_full` says whether those have found the disk full.
-    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn Effects) {
+    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn LogEffectSink) {
         let delay = if is_disk_full {
             self.config.full_disk_delay
         } else {
@@ -471,8 +476,8 @@ impl Log {
         events
     }
 
-    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk. Those that sealing owes stay too, so
-    /// that it need not read them back.
+    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk. Those in the sealing debt stay too, so
+    /// that sealing need not read them back.
     pub fn evict(&mut self) {
         self.tail.evict(
             self.config.cache_bytes + self.sealing_debt(),
@@ -481,7 +486,7 @@ impl Log {
     }
 
     /// Returns the disk operations that earlier calls have queued.
-    pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
+    pub fn start_disk_operations(&mut self, effects: &mut dyn LogEffectSink) {
         // A start has to find every pending erasure.
         if self.config.retain_all && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
             self.wal.checkpoint(self.writing.durable_commit());
@@ -539,14 +544,14 @@ impl Log {
         match event {
             WalEvent::Persisted(ticket) => Some(LogEvent::Persisted(ticket)),
             WalEvent::Read { id, records } => self.segment_read(id, records),
-            WalEvent::Full(is_full) => Some(LogEvent::Full(is_full)),
+            WalEvent::Full(is_full) => Some(LogEvent::DiskFull(is_full)),
             // The repair was requested at the start, and nothing waits for it.
             WalEvent::Repaired => None,
         }
     }
 
     /// The disk is full, or has free space again.
-    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn Effects) {
+    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn LogEffectSink) {
         self.writing.set_disk_full(full);
         effects.push(LogEffect::Notice(LogNotice::DiskFull {
             node: self.config.node,
@@ -555,11 +560,15 @@ impl Log {
     }
 
     /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
-    pub fn persisted(&mut self, ticket: Ticket, effects: &mut dyn Effects) -> Option<OperationPosition> {
+    pub fn persisted(
+        &mut self,
+        ticket: Ticket,
+        effects: &mut dyn LogEffectSink,
+    ) -> Option<OperationPosition> {
         let node = self.config.node;
         let dropped_before = self.dropped();
         self.writing.written(ticket, &self.tail);
-        self.remove_needless_files();
+        self.remove_obsolete_files();
         if self.dropped() > dropped_before {
             let first = self.first_index();
             effects.push(LogEffect::Notice(LogNotice::Compacted { node, first }));
@@ -568,20 +577,20 @@ impl Log {
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
         let position = state.base;
         let index = state.base.index;
-        self.compaction.ages.begin_anew();
+        self.compaction.ages.reset();
         self.tail = LogTail::at(position);
         self.commit = position;
         self.move_base(position);
         self.base_continues = false;
         self.writing.restored(state);
-        self.remove_needless_files();
+        self.remove_obsolete_files();
         effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
         self.finish_commit(effects);
         Some(position)
     }
 
-    /// Drops the segments and chunks that the state on disk does without.
-    fn remove_needless_files(&mut self) {
+    /// Drops the segments and chunks that the state on disk no longer needs.
+    fn remove_obsolete_files(&mut self) {
         let before_segments = self.writing.durable().before_segments().index;
         if before_segments > self.wal.compacted_through() {
             self.wal.compact(before_segments);
@@ -601,9 +610,14 @@ impl Log {
 
     /// Begins to replace the log by a snapshot at `position`, which is above the commit index. `state` is the current state, of which
     /// the cluster, the member and `attributes_from` are kept. The log is replaced only when `persisted` returns the position.
-    pub fn install(&mut self, position: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
+    pub fn install(
+        &mut self,
+        position: OperationPosition,
+        state: &ReplicatorDurableState,
+        effects: &mut dyn LogEffectSink,
+    ) {
         self.truncate(self.commit.index + 1, effects);
-        let state = DurableState {
+        let state = ReplicatorDurableState {
             base: position,
             commit: position,
             executed: position,
@@ -611,7 +625,7 @@ impl Log {
             mark: state.mark.map(|_| position),
             commit_time: UnixMicros(0),
             base_continues: false,
-            sealed: state.sealed.map(|sealed| Sealed {
+            sealed: state.sealed.map(|sealed| SealedHistoryState {
                 last: position,
                 ..sealed
             }),
@@ -621,7 +635,7 @@ impl Log {
         self.installing = Some((ticket, state));
     }
 
-    /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
+    /// Takes the time, which only [`RetentionLimits::age`](crate::RetentionLimits::age) needs.
     pub fn tick(&mut self, unix_millis: u64) {
         if let Some(age) = self.config.retention.age {
             let dropped = self.dropped();
@@ -638,7 +652,7 @@ impl Log {
 
     /// The node has snapshots on disk, and needs no operation up to `index` from here.
     pub fn snapshot_kept(&mut self, index: OperationIndex) {
-        self.compaction.kept = index;
+        self.compaction.snapshot_kept = index;
     }
 
     /// Drops whole chunks and segments that the node does not need, up to `executed`, which no replicator will execute
@@ -658,7 +672,7 @@ impl Log {
             disk_full,
         );
         if let Some(through) = due
-            && let Some(operations) = self.reader().read_one(Purpose::Compaction, through)
+            && let Some(operations) = self.reader().read_one(DiskReadPurpose::Compaction, through)
         {
             self.base_read_back(&operations, executed);
         }

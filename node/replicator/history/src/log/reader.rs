@@ -3,14 +3,14 @@
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 
-use super::Log;
-use super::request::{Purpose, Read};
+use super::ReplicatorLog;
+use super::request::{DiskReadPurpose, DiskReadRequest};
 
 /// A view of the log. Only committed operations are read from disk, so they are still valid when they arrive;
 /// but the log may have been compacted meanwhile.
-pub struct Reader<'a>(pub(super) &'a mut Log);
+pub struct LogReadView<'a>(pub(super) &'a mut ReplicatorLog);
 
-impl Reader<'_> {
+impl LogReadView<'_> {
     /// The log may begin after this index.
     pub fn base(&self) -> OperationIndex {
         self.0.base.index
@@ -81,13 +81,13 @@ impl Reader<'_> {
     /// is cached or was dropped. `None` if the operations come later, from disk.
     pub fn read(
         &mut self,
-        purpose: Purpose,
+        purpose: DiskReadPurpose,
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
     ) -> Option<Vec<LogOperation>> {
         let last = last.min(self.0.tail.recent_from() - 1);
-        self.0.read(Read {
+        self.0.read(DiskReadRequest {
             purpose: Some(purpose),
             first,
             last,
@@ -95,9 +95,9 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads one operation, or none if it is compacted. `None` if the answer comes later, from disk.
-    pub fn read_one(&mut self, purpose: Purpose, index: OperationIndex) -> Option<Vec<LogOperation>> {
-        self.0.read(Read {
+    /// Reads one operation, or none if it is compacted. `None` if the response comes later, from disk.
+    pub fn read_one(&mut self, purpose: DiskReadPurpose, index: OperationIndex) -> Option<Vec<LogOperation>> {
+        self.0.read(DiskReadRequest {
             purpose: Some(purpose),
             first: index,
             last: index,

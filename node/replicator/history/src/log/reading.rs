@@ -1,30 +1,30 @@
-//! Brings each read from disk to the chunks or to the segments, and applies the pending erasures to its result.
+//! Routes each read from disk to the chunks or to the segments, and applies the pending erasures to its result.
 
 use std::collections::BTreeMap;
 
 use raftlog_replicate_log::LogOperation;
 
-use super::Log;
-use super::chunks::Finished;
+use super::ReplicatorLog;
+use super::chunks::CompletedChunkRead;
 use super::record::OperationRecord;
-use super::request::{Purpose, Read};
+use super::request::{DiskReadPurpose, DiskReadRequest};
 use crate::effect::LogEvent;
 
-/// Reads in progress. There is at most one for each [`Purpose`].
+/// Reads in progress. There is at most one for each [`DiskReadPurpose`].
 #[derive(Debug, Default)]
-pub(super) struct Reading {
+pub(super) struct PendingDiskReads {
     /// The reads from segments, by their IDs.
-    of_segments: BTreeMap<u64, Read>,
+    of_segments: BTreeMap<u64, DiskReadRequest>,
     last_id: u64,
     /// Reads of the core that have met a damaged chunk. They are repeated, because an executor must not pass over operations.
-    pub(super) stalled: Vec<Read>,
+    pub(super) stalled: Vec<DiskReadRequest>,
 }
 
-impl Log {
+impl ReplicatorLog {
     /// Returns the operations, or `None` if they come later. There are none if the first was dropped.
-    pub(super) fn read(&mut self, read: Read) -> Option<Vec<LogOperation>> {
+    pub(super) fn read(&mut self, read: DiskReadRequest) -> Option<Vec<LogOperation>> {
         if read.first <= read.last
-            && let Some(chunk) = self.chunks.row().find(read.first)
+            && let Some(chunk) = self.chunks.catalog().find(read.first)
         {
             self.chunks.read(read, chunk.range);
             return None;
@@ -54,24 +54,24 @@ impl Log {
             .remove(&id)
             .expect("the read is in progress");
         if (records.is_empty() || read.first < self.erasures.last)
-            && let Some(chunk) = self.chunks.row().find(read.first)
+            && let Some(chunk) = self.chunks.catalog().find(read.first)
         {
-            // The operations were sealed meanwhile, and with them perhaps an erasure that the records do not obey.
+            // The operations were sealed meanwhile, and with them perhaps an erasure that is not applied to these records.
             self.chunks.read(read, chunk.range);
             return None;
         }
         self.finish_read((read, Ok(operations(records))))
     }
 
-    pub(super) fn finish_read(&mut self, (read, result): Finished) -> Option<LogEvent> {
+    pub(super) fn finish_read(&mut self, (read, result): CompletedChunkRead) -> Option<LogEvent> {
         match (read.purpose, result.map(|operations| self.masked(operations))) {
             (None, result) => self.seal_backlog(result.expect("unsealed operations are in no chunk")),
             (Some(purpose), Ok(operations)) => return Some(LogEvent::Read(purpose, operations)),
-            (Some(Purpose::Fetch(fetch)), Err(damaged)) => {
+            (Some(DiskReadPurpose::Fetch(fetch)), Err(damaged)) => {
                 return Some(LogEvent::FetchFailed(fetch, damaged));
             }
             // The next compaction ends with another chunk.
-            (Some(Purpose::Compaction), Err(_)) => self.compaction.read_back(),
+            (Some(DiskReadPurpose::Compaction), Err(_)) => self.compaction.read_back(),
             (Some(_), Err(_)) => self.reading.stalled.push(read),
         }
         None

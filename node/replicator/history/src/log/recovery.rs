@@ -9,12 +9,12 @@ use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
 
 use crate::config::LogConfig;
-use crate::log::Log;
+use crate::log::ReplicatorLog;
 use crate::log::chain::TimedPosition;
-use crate::log::chunks::Chunks;
-use crate::log::durable_state::DurableState;
-use crate::log::erasure::Pending;
-use crate::log::identity::Pairing;
+use crate::log::chunks::ChunkStore;
+use crate::log::durable_state::ReplicatorDurableState;
+use crate::log::erasure::PendingErasures;
+use crate::log::identity::NodePairing;
 use crate::log::record::OperationRecord;
 use crate::log::tail::LogTail;
 
@@ -24,14 +24,14 @@ use crate::log::tail::LogTail;
 /// position before the first record, and it may follow that record. Until then, the first record is not
 /// verified. The same holds after a checkpoint, which ends at the commit index of a state.
 #[derive(Default)]
-struct Recovering {
+struct LogRecoveryState {
     /// Consecutive positions, from the commit index on. Before that is known, from the position before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
     positions: VecDeque<TimedPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<LogOperation>,
-    erasures: Pending,
-    state: DurableState,
+    erasures: PendingErasures,
+    state: ReplicatorDurableState,
 }
 
 /// Returns the contents of the data directory, and the last state in its log.
@@ -39,7 +39,7 @@ pub fn open(
     config: &LogConfig,
     disk: &mut dyn Disk,
     random: &mut dyn rand::Rng,
-) -> Result<(Pairing, Log, DurableState), OpenError> {
+) -> Result<(NodePairing, ReplicatorLog, ReplicatorDurableState), OpenError> {
     let directory = disk.directory();
     let found = Identity::load(disk)?;
     if let Some(identity) = &found {
@@ -64,7 +64,7 @@ pub fn open(
         Outcome::Volume(bytes) => bytes,
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
-    let mut recovering = Recovering::default();
+    let mut recovering = LogRecoveryState::default();
     let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?))?;
     Identity::check_log(found.as_ref(), &recovery, &directory)?;
     let identity = recovering.identity(found.as_ref(), config.node, owner);
@@ -82,13 +82,13 @@ pub fn open(
             offset: 0,
             problem: problem.to_string(),
         })?;
-    let chunks = Chunks::open(disk, owner, &state)?;
-    let mut log = Log::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
+    let chunks = ChunkStore::open(disk, owner, &state)?;
+    let mut log = ReplicatorLog::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
     log.recover_erasures(erasures);
-    Ok((Pairing::new(identity), log, state))
+    Ok((NodePairing::new(identity), log, state))
 }
 
-impl Recovering {
+impl LogRecoveryState {
     /// The identity that the directory should have. The process may have ended after it wrote the log and before
     /// it updated the identity file.
     fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
@@ -105,7 +105,7 @@ impl Recovering {
         match visit {
             Visit::Truncate(from) => self.truncate(from),
             Visit::Record(OperationRecord(operation)) => self.record(&operation),
-            Visit::State(bytes) => self.state(DurableState::decode(bytes)?),
+            Visit::State(bytes) => self.state(ReplicatorDurableState::decode(bytes)?),
         }
     }
 
@@ -130,7 +130,7 @@ impl Recovering {
             None => self.position_before(operation.index),
         };
         match previous {
-            Some(previous) => follows(operation, previous)?,
+            Some(previous) => check_continuity(operation, previous)?,
             None => self.unverified_first = Some(operation.clone()),
         }
         if self.positions.is_empty() {
@@ -157,8 +157,8 @@ impl Recovering {
             .find(|known| known.position.index.checked_add(1) == Some(index))
     }
 
-    fn state(&mut self, state: DurableState) -> anyhow::Result<()> {
-        let DurableState {
+    fn state(&mut self, state: ReplicatorDurableState) -> anyhow::Result<()> {
+        let ReplicatorDurableState {
             base,
             commit,
             executed,
@@ -202,7 +202,7 @@ impl Recovering {
         if let Some(first) = &self.unverified_first
             && let Some(previous) = self.position_before(first.index)
         {
-            follows(first, previous)?;
+            check_continuity(first, previous)?;
             // The position of the first record may be gone already, if later operations were committed.
             let adjoins = |first: &TimedPosition| first.position.index == previous.position.index + 1;
             if self.positions.front().is_some_and(adjoins) {
@@ -293,7 +293,7 @@ impl Recovering {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &LogOperation, timed: TimedPosition) -> anyhow::Result<()> {
+fn check_continuity(operation: &LogOperation, timed: TimedPosition) -> anyhow::Result<()> {
     let previous = timed.position;
     if previous.index.checked_add(1) != Some(operation.index) {
         bail!(
@@ -346,11 +346,11 @@ mod tests {
     }
 
     fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
-        let state = DurableState {
+        let state = ReplicatorDurableState {
             base: position(base),
             executed: position(executed),
             commit: position(commit),
-            ..DurableState::default()
+            ..ReplicatorDurableState::default()
         };
         Visit::State(state.encode())
     }
@@ -372,7 +372,7 @@ mod tests {
         visits: Vec<Visit<OperationRecord>>,
         compacted_through: u64,
     ) -> anyhow::Result<(OperationPosition, u64)> {
-        let mut recovering = Recovering::default();
+        let mut recovering = LogRecoveryState::default();
         for visit in visits {
             recovering.visit(visit)?;
         }

@@ -27,17 +27,17 @@ const TICK_MAX: Duration = Duration::from_secs(10);
 /// Limits for the log that is kept for clients that watch. Without any limit,
 /// [`LogConfig::trailing_bytes`](crate::LogConfig::trailing_bytes) applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Retention {
+pub struct RetentionLimits {
     /// Maximum number of committed operations.
     pub operations: Option<u64>,
-    /// Maximum time since the commit. Needs [`Log::tick`](crate::Log::tick).
+    /// Maximum time since the commit. Needs [`ReplicatorLog::tick`](crate::ReplicatorLog::tick).
     pub age: Option<Duration>,
     /// Maximum size of the log on disk, in bytes.
     pub bytes: Option<u64>,
 }
 
-impl Retention {
-    /// The interval for [`Log::tick`](crate::Log::tick); `None` if it is not needed.
+impl RetentionLimits {
+    /// The interval for [`ReplicatorLog::tick`](crate::ReplicatorLog::tick); `None` if it is not needed.
     pub fn tick_interval(&self) -> Option<Duration> {
         let age = self.age?;
         Some((age / TICKS_PER_AGE).clamp(TICK_MIN, TICK_MAX))
@@ -48,15 +48,18 @@ impl Retention {
     }
 
     /// The part of a log that may be dropped.
-    pub(crate) fn allowance(&self, log: &LogSize) -> Allowance {
+    pub(crate) fn allowance(&self, log: &LogSize) -> CompactionAllowance {
         let beyond = |operations| log.commit.saturating_sub(operations);
-        let through = self.operations.map_or(OperationIndex(0), beyond).max(log.aged);
+        let through = self
+            .operations
+            .map_or(OperationIndex(0), beyond)
+            .max(log.expired_through);
         let limit = if self.is_limited() {
             self.bytes
         } else {
             Some(log.trailing_bytes)
         };
-        Allowance {
+        CompactionAllowance {
             through,
             keep_bytes: limit.unwrap_or(u64::MAX),
             room_bytes: if log.disk_full { 0 } else { log.room_bytes },
@@ -65,7 +68,7 @@ impl Retention {
 
     /// How near an operation is to the first limit that it will reach, from 0 to 1. The volume is always such a limit.
     #[expect(clippy::cast_precision_loss, reason = "a ratio needs few digits")]
-    pub(crate) fn used(&self, log: &LogSize, distance: Distance) -> f64 {
+    pub(crate) fn used(&self, log: &LogSize, distance: DistanceFromTail) -> f64 {
         let ratio = |used: f64, limit: f64| if used < limit { used / limit } else { 1.0 };
         let allowance = self.allowance(log);
         let bytes_max = allowance.keep_bytes.min(allowance.room_bytes);
@@ -82,7 +85,7 @@ impl Retention {
 
 /// How far an operation is from the end of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Distance {
+pub(crate) struct DistanceFromTail {
     pub(crate) operations: u64,
     /// The size on disk of the operations after it.
     pub(crate) bytes: u64,
@@ -114,7 +117,7 @@ pub(crate) fn room_bytes(volume_bytes: u64, log_bytes: u64, free_bytes: u64) -> 
 pub(crate) struct LogSize {
     pub(crate) commit: OperationIndex,
     /// Operations up to here are older than the limit.
-    pub(crate) aged: OperationIndex,
+    pub(crate) expired_through: OperationIndex,
     /// How much is kept without any limit.
     pub(crate) trailing_bytes: u64,
     /// How much the volume has room for.
@@ -124,7 +127,7 @@ pub(crate) struct LogSize {
 
 /// Operations that may be dropped, unless they are needed. It is enough that one of the fields covers an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Allowance {
+pub(crate) struct CompactionAllowance {
     /// Operations up to this index.
     pub(crate) through: OperationIndex,
     /// Operations followed by at least this many bytes of the log.
@@ -139,14 +142,14 @@ mod tests {
 
     const LOG: LogSize = LogSize {
         commit: OperationIndex(1000),
-        aged: OperationIndex(0),
+        expired_through: OperationIndex(0),
         trailing_bytes: 64,
         room_bytes: 1000,
         disk_full: false,
     };
 
-    fn limits(operations: Option<u64>, bytes: Option<u64>) -> Retention {
-        Retention {
+    fn limits(operations: Option<u64>, bytes: Option<u64>) -> RetentionLimits {
+        RetentionLimits {
             operations,
             bytes,
             age: None,
@@ -155,11 +158,11 @@ mod tests {
 
     #[test]
     fn retention_limits_decide_the_allowance() {
-        let aged = Retention {
+        let aged = RetentionLimits {
             age: Some(Duration::from_secs(9)),
-            ..Retention::default()
+            ..RetentionLimits::default()
         };
-        let none = Retention::default();
+        let none = RetentionLimits::default();
         let all = u64::MAX;
         for (name, retention, log, (through, keep_bytes, room_bytes)) in [
             ("no limit", none, LOG, (0, 64, 1000)),
@@ -183,31 +186,31 @@ mod tests {
                 "age",
                 aged,
                 LogSize {
-                    aged: OperationIndex(70),
+                    expired_through: OperationIndex(70),
                     ..LOG
                 },
                 (70, all, 1000),
             ),
             (
                 "age and operations",
-                Retention {
+                RetentionLimits {
                     operations: Some(10),
                     ..aged
                 },
                 LogSize {
-                    aged: OperationIndex(70),
+                    expired_through: OperationIndex(70),
                     ..LOG
                 },
                 (990, all, 1000),
             ),
             (
                 "age and operations, of which age counts",
-                Retention {
+                RetentionLimits {
                     operations: Some(950),
                     ..aged
                 },
                 LogSize {
-                    aged: OperationIndex(70),
+                    expired_through: OperationIndex(70),
                     ..LOG
                 },
                 (70, all, 1000),
@@ -222,7 +225,7 @@ mod tests {
                 (990, all, 0),
             ),
         ] {
-            let expected = Allowance {
+            let expected = CompactionAllowance {
                 through: OperationIndex(through),
                 keep_bytes,
                 room_bytes,
@@ -233,12 +236,12 @@ mod tests {
 
     #[test]
     fn the_nearest_limit_decides_how_much_retention_is_used() {
-        let distance = Distance {
+        let distance = DistanceFromTail {
             operations: 10,
             bytes: 16,
             age: Duration::from_secs(9),
         };
-        let aged = Retention {
+        let aged = RetentionLimits {
             age: Some(Duration::from_secs(12)),
             ..limits(Some(100), None)
         };
@@ -247,7 +250,7 @@ mod tests {
             ..LOG
         };
         for (name, retention, log, expected) in [
-            ("the default", Retention::default(), LOG, 0.25),
+            ("the default", RetentionLimits::default(), LOG, 0.25),
             ("operations", limits(Some(20), Some(160)), LOG, 0.5),
             ("bytes", limits(Some(100), Some(20)), LOG, 0.8),
             ("the volume", limits(Some(10_000), None), LOG, 0.016),
@@ -294,9 +297,9 @@ mod tests {
             (Some(u64::MAX), Some(TICK_MAX)),
         ] {
             let age = age.map(Duration::from_secs);
-            let retention = Retention {
+            let retention = RetentionLimits {
                 age,
-                ..Retention::default()
+                ..RetentionLimits::default()
             };
             assert_eq!(retention.tick_interval(), interval, "{age:?}");
         }

@@ -13,11 +13,13 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, RetainedHistory};
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
 
-use super::Log;
-use super::compression::{Built, Compressed, Compression, NewChunk, Work};
-use super::durable_state::Sealed;
-use super::request::Read;
-use crate::effect::{Effects, LogEffect, LogNotice};
+use super::ReplicatorLog;
+use super::compression::{
+    CompressionJob, CompressionJobKind, CompressionOutput, CompressionResult, UnwrittenChunk,
+};
+use super::durable_state::SealedHistoryState;
+use super::request::DiskReadRequest;
+use crate::effect::{LogEffect, LogEffectSink, LogNotice};
 
 /// ID of the operation that writes a chunk. The two higher IDs are those of the identity file and of parked operations.
 pub(super) const STORE_CHUNK: OpId = OpId(u64::MAX - 2);
@@ -28,45 +30,45 @@ const CHUNKS_PER_SEGMENT: u64 = 2;
 /// For each new byte, this many bytes of a backlog are sealed.
 const BACKLOG_PER_NEW_BYTE: usize = 2;
 
-/// The next chunk.
+/// The state of the next chunk to be sealed.
 #[derive(Debug, Default)]
-pub(super) enum Sealing {
+pub(super) enum ChunkSealingState {
     #[default]
     NotBegun,
     /// It takes further operations.
     Open(Box<ChunkBuilder>),
     /// Its next operations are being read from the segments.
     Reading(Box<ChunkBuilder>),
-    ToCompress(Compression),
+    ToCompress(CompressionJob),
     Compressing,
-    ToStore(NewChunk),
-    Storing(NewChunk),
+    ToStore(UnwrittenChunk),
+    Storing(UnwrittenChunk),
     /// The disk had no space for it.
-    Held(NewChunk),
+    LacksSpace(UnwrittenChunk),
 }
 
-impl Sealing {
+impl ChunkSealingState {
     fn read_back(&mut self, operations: Vec<LogOperation>) {
         let Self::Reading(builder) = std::mem::take(self) else {
             unreachable!("sealing waits for its read");
         };
         assert!(!operations.is_empty(), "unsealed operations are never dropped");
-        *self = Self::ToCompress(Compression(Work::Add(builder, operations)));
+        *self = Self::ToCompress(CompressionJob(CompressionJobKind::Add(builder, operations)));
     }
 
     pub(super) fn retry(&mut self) {
-        if let Self::Held(chunk) = self {
+        if let Self::LacksSpace(chunk) = self {
             *self = Self::ToStore(chunk.clone());
         }
     }
 }
 
-impl Log {
+impl ReplicatorLog {
     /// The cluster has the feature level for chunks. The promise to keep all operations begins if both processes have `retain_all`, and
     /// ends if neither has.
-    pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn Effects) {
+    pub fn permit_sealing(&mut self, node_retains_all: bool, effects: &mut dyn LogEffectSink) {
         if self.config.retain_all && self.sealed.is_none() {
-            self.sealed = Some(Sealed::through(self.base));
+            self.sealed = Some(SealedHistoryState::through(self.base));
             self.wal.keep_short(self.compaction.volume_bytes);
         }
         let Some(sealed) = &mut self.sealed else { return };
@@ -101,7 +103,7 @@ impl Log {
             return None;
         }
         let sealed_through = durable.before_segments().index;
-        // Old segments may have rotted unnoticed, and the node would then give up the intact copy.
+        // Old segments may be corrupt unnoticed, and the node would then discard the intact copy.
         let is_checked = self.wal.unverified_bytes() == 0;
         let kept_through = if is_checked {
             durable.commit.index
@@ -122,7 +124,7 @@ impl Log {
     }
 
     /// Continues erasures and the next chunk as far as possible.
-    pub fn seal_when_due(&mut self, effects: &mut dyn Effects) {
+    pub fn seal_when_due(&mut self, effects: &mut dyn LogEffectSink) {
         let Some(sealed) = self.sealed.filter(|_| self.config.retain_all) else {
             return;
         };
@@ -136,21 +138,21 @@ impl Log {
             .sealed
             .is_some_and(|durable| durable.last == sealed.last);
         match std::mem::take(&mut self.sealing) {
-            Sealing::NotBegun if self.writing.durable_commit() > sealed.last.index => {
+            ChunkSealingState::NotBegun if self.writing.durable_commit() > sealed.last.index => {
                 self.continue_chunk(Box::new(ChunkBuilder::after(sealed.last)));
             }
-            Sealing::NotBegun => self.sealing_debt = 0,
-            Sealing::Open(builder) => self.continue_chunk(builder),
+            ChunkSealingState::NotBegun => self.sealing_debt = 0,
+            ChunkSealingState::Open(builder) => self.continue_chunk(builder),
             unchanged => self.sealing = unchanged,
         }
         self.sealing = match std::mem::take(&mut self.sealing) {
-            Sealing::ToCompress(compression) => {
+            ChunkSealingState::ToCompress(compression) => {
                 effects.push(LogEffect::Compress(compression));
-                Sealing::Compressing
+                ChunkSealingState::Compressing
             }
-            Sealing::ToStore(chunk) if is_recorded => {
+            ChunkSealingState::ToStore(chunk) if is_recorded => {
                 effects.push(LogEffect::Disk(STORE_CHUNK, chunk.store()));
-                Sealing::Storing(chunk)
+                ChunkSealingState::Storing(chunk)
             }
             unchanged => unchanged,
         };
@@ -170,17 +172,20 @@ impl Log {
             .durable_commit()
             .min(barrier.map_or(OperationIndex::MAX, |erasure| erasure - 1));
         if self.is_complete(&builder) {
-            self.sealing = Sealing::ToCompress(Compression(Work::Finish(builder, self.chunks.owner)));
+            self.sealing = ChunkSealingState::ToCompress(CompressionJob(CompressionJobKind::Finish(
+                builder,
+                self.chunks.owner,
+            )));
         } else if first > last {
-            self.sealing = Sealing::Open(builder);
+            self.sealing = ChunkSealingState::Open(builder);
             self.sealing_debt = 0;
         } else {
-            self.sealing = Sealing::Reading(builder);
+            self.sealing = ChunkSealingState::Reading(builder);
             let bytes_max =
                 usize::try_from(self.wal.segment_bytes() / PIECES_PER_SEGMENT).unwrap_or(usize::MAX);
             let cached = self.reader().cached(first, last, bytes_max);
             // A read without a purpose belongs to sealing. If it has to wait for the disk, `seal_backlog` gets its result later.
-            let read = Read {
+            let read = DiskReadRequest {
                 purpose: None,
                 first,
                 last,
@@ -203,7 +208,7 @@ impl Log {
         self.sealing.read_back(operations);
     }
 
-    /// The size of the new operations that sealing owes. It is 0 while sealing waits for anything but its own work.
+    /// The size of the new operations that sealing has yet to catch up with. It is 0 while sealing waits for anything but its own work.
     pub(super) fn sealing_debt(&self) -> usize {
         if self.is_sealing() { self.sealing_debt } else { 0 }
     }
@@ -234,19 +239,22 @@ impl Log {
     }
 
     /// Takes the result of [`LogEffect::Compress`]. An error is fatal.
-    pub fn compressed(&mut self, Compressed(result): Compressed) -> Result<(), ChunkCorruption> {
+    pub fn compressed(
+        &mut self,
+        CompressionResult(result): CompressionResult,
+    ) -> Result<(), ChunkCorruption> {
         match result? {
-            Built::Open(builder) => self.sealing = Sealing::Open(builder),
-            Built::Complete(chunk) => self.sealing = Sealing::ToStore(chunk),
-            Built::Rewritten(chunk, result) => self.rewritten(chunk, result),
-            Built::Inspected(chunk, result) => self.inspected(chunk, result),
+            CompressionOutput::Open(builder) => self.sealing = ChunkSealingState::Open(builder),
+            CompressionOutput::Complete(chunk) => self.sealing = ChunkSealingState::ToStore(chunk),
+            CompressionOutput::Rewritten(chunk, result) => self.rewritten(chunk, result),
+            CompressionOutput::Inspected(chunk, result) => self.inspected(chunk, result),
         }
         Ok(())
     }
 
     /// Takes the result of [`STORE_CHUNK`]. An error is fatal.
     pub(super) fn chunk_stored(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
-        let Sealing::Storing(chunk) = std::mem::take(&mut self.sealing) else {
+        let ChunkSealingState::Storing(chunk) = std::mem::take(&mut self.sealing) else {
             unreachable!("sealing waits for its write");
         };
         plant!(self.config.planted, SealedBeforeStored, let result = Ok(Outcome::Done));
@@ -256,7 +264,9 @@ impl Log {
                 self.chunks.push(chunk.stored(), chunk.last);
                 self.sealed.as_mut().expect("sealing is permitted").last = chunk.last;
             }
-            Err(error) if error.kind == DiskErrorKind::Full => self.sealing = Sealing::Held(chunk),
+            Err(error) if error.kind == DiskErrorKind::Full => {
+                self.sealing = ChunkSealingState::LacksSpace(chunk)
+            }
             Err(error) => return Err(error),
         }
         Ok(())

@@ -8,30 +8,30 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_storage::{Append, Ticket, Wal};
 
-use super::durable_state::DurableState;
+use super::durable_state::ReplicatorDurableState;
 use super::record::OperationRecord;
 use super::tail::LogTail;
-use crate::effect::{Effects, LogEffect};
+use crate::effect::{LogEffect, LogEffectSink};
 
 /// Operations and states that were passed to the WAL, and those that it has written. In every state,
-/// `durable_executed ≤ persisted ≤ appended ≤` the last operation. All sizes are sums of `Operation::weight`, which
+/// `durable_executed ≤ persisted ≤ appended ≤` the last operation. All sizes are sums of `LogOperation::weight`, which
 /// estimates memory and not bytes on disk.
 #[derive(Debug)]
-pub struct Writing {
+pub struct WalWriteState {
     /// The last operation that was passed to the WAL. A truncation lowers it.
     appended: OperationIndex,
     /// The WAL has different operations from here on, which the next write truncates. If present, it is
     /// `appended + 1`.
     truncate_from: Option<OperationIndex>,
     /// The last state that was passed to the WAL.
-    state_written: DurableState,
+    state_written: ReplicatorDurableState,
     /// Pending writes, in the order of their tickets. None goes beyond `appended`.
-    under_way: VecDeque<Written>,
+    in_flight: VecDeque<InFlightWalWrite>,
     /// The last operation on disk. A truncation lowers it. All later operations are in memory.
     persisted: OperationIndex,
     /// The state on disk. Its executed position is ahead of the executor after that has lost state, or has gone back to
     /// the execution mark.
-    durable: DurableState,
+    durable: ReplicatorDurableState,
     /// Size of the operations above `appended`; at most `unpersisted_bytes`.
     unwritten_bytes: usize,
     /// Size of the operations above `persisted`; at most that of the operations in memory.
@@ -43,19 +43,19 @@ pub struct Writing {
 }
 
 #[derive(Debug)]
-struct Written {
+struct InFlightWalWrite {
     ticket: Ticket,
     through: OperationIndex,
     /// The state in this write, if any.
-    state: Option<DurableState>,
+    state: Option<ReplicatorDurableState>,
 }
 
-impl Writing {
-    pub(super) fn new(last: OperationIndex, state: DurableState) -> Self {
+impl WalWriteState {
+    pub(super) fn new(last: OperationIndex, state: ReplicatorDurableState) -> Self {
         Self {
             appended: last,
             truncate_from: None,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             persisted: last,
             durable: state.clone(),
             state_written: state,
@@ -110,7 +110,7 @@ impl Writing {
         self.durable.commit.index
     }
 
-    pub(super) fn durable(&self) -> &DurableState {
+    pub(super) fn durable(&self) -> &ReplicatorDurableState {
         &self.durable
     }
 
@@ -134,12 +134,12 @@ impl Writing {
     }
 
     /// Whether the WAL has yet to get operations up to `last`, a truncation, or `state`.
-    pub(super) fn is_behind(&self, last: OperationIndex, state: &DurableState) -> bool {
+    pub(super) fn is_behind(&self, last: OperationIndex, state: &ReplicatorDurableState) -> bool {
         self.appended < last || self.truncate_from.is_some() || self.state_written != *state
     }
 
     /// Asks for a wake-up, unless one is pending.
-    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn Effects) {
+    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn LogEffectSink) {
         if !self.awaits_wake {
             self.awaits_wake = true;
             effects.push(LogEffect::WakeIn(delay));
@@ -152,10 +152,10 @@ impl Writing {
 
     /// Whether no write is pending.
     pub(super) fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_flight.is_empty()
     }
 
-    pub(super) fn took(&mut self, operation: &LogOperation) {
+    pub(super) fn operation_added(&mut self, operation: &LogOperation) {
         self.unwritten_bytes += operation.weight();
         self.unpersisted_bytes += operation.weight();
     }
@@ -177,13 +177,13 @@ impl Writing {
             self.appended = from - 1;
         }
         self.persisted = self.persisted.min(from - 1);
-        for written in &mut self.under_way {
+        for written in &mut self.in_flight {
             written.through = written.through.min(from - 1);
         }
     }
 
     /// A snapshot on disk has replaced the log.
-    pub(super) fn restored(&mut self, state: DurableState) {
+    pub(super) fn restored(&mut self, state: ReplicatorDurableState) {
         *self = Self {
             full: self.full,
             awaits_wake: self.awaits_wake,
@@ -193,7 +193,12 @@ impl Writing {
 
     /// Writes all operations, and the state after them, so that the state on disk never refers to missing
     /// operations.
-    pub(super) fn write(&mut self, wal: &mut Wal<OperationRecord>, tail: &LogTail, state: DurableState) {
+    pub(super) fn write(
+        &mut self,
+        wal: &mut Wal<OperationRecord>,
+        tail: &LogTail,
+        state: ReplicatorDurableState,
+    ) {
         let first = self.appended + 1;
         let last = tail.last().index;
         if state.attributes_from != self.state_written.attributes_from {
@@ -211,19 +216,19 @@ impl Writing {
                 records,
                 state: None,
             });
-            self.handed_to_log(ticket, last, None);
+            self.track_write(ticket, last, None);
         }
         let ticket = wal.append(Append {
             state: Some(state.encode()),
             ..Append::default()
         });
-        self.handed_to_log(ticket, last, Some(state));
+        self.track_write(ticket, last, Some(state));
     }
 
     /// Records where attributes begin, before any operation has them. So no crash loses that index, and a binary that does not support
     /// them reports the version of the state instead of a corrupt log.
     fn write_attributes_from(&mut self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
-        let state = DurableState {
+        let state = ReplicatorDurableState {
             attributes_from,
             ..self.state_written.clone()
         };
@@ -232,7 +237,11 @@ impl Writing {
 
     /// Writes a state together with the pending truncation: a single write is either
     /// complete after a crash, or missing.
-    pub(super) fn write_state(&mut self, wal: &mut Wal<OperationRecord>, state: &DurableState) -> Ticket {
+    pub(super) fn write_state(
+        &mut self,
+        wal: &mut Wal<OperationRecord>,
+        state: &ReplicatorDurableState,
+    ) -> Ticket {
         wal.append(Append {
             truncate_from: self.truncate_from.take(),
             records: Vec::new(),
@@ -240,13 +249,18 @@ impl Writing {
         })
     }
 
-    fn handed_to_log(&mut self, ticket: Ticket, through: OperationIndex, state: Option<DurableState>) {
+    fn track_write(
+        &mut self,
+        ticket: Ticket,
+        through: OperationIndex,
+        state: Option<ReplicatorDurableState>,
+    ) {
         self.appended = through;
         self.unwritten_bytes = 0;
         if let Some(state) = &state {
             self.state_written.clone_from(state);
         }
-        self.under_way.push_back(Written {
+        self.in_flight.push_back(InFlightWalWrite {
             ticket,
             through,
             state,
@@ -255,7 +269,7 @@ impl Writing {
 
     /// Everything up to `ticket` is on disk.
     pub(super) fn written(&mut self, ticket: Ticket, tail: &LogTail) {
-        while let Some(written) = self.under_way.front().filter(|written| written.ticket <= ticket) {
+        while let Some(written) = self.in_flight.front().filter(|written| written.ticket <= ticket) {
             if written.through > self.persisted {
                 let operations = tail.range(self.persisted + 1, written.through);
                 let operations = operations.expect("operations that are not on disk are in memory");
@@ -265,7 +279,7 @@ impl Writing {
             if let Some(state) = &written.state {
                 self.durable.clone_from(state);
             }
-            self.under_way.pop_front();
+            self.in_flight.pop_front();
         }
     }
 }

@@ -14,12 +14,13 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 use tokio::time::Instant;
 
-use super::token::{Hashes, Seen, Token};
-use crate::subjects::Filter;
+use super::token::{HashVisibility, ParsedResumeToken, ResumeTokenSource};
+use crate::subjects::SubjectFilter;
 
 /// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
-/// The share that is taken before operations are read, as their size is not known yet. The last bytes are for numbers and the resume token.
+/// The share of the budget that is reserved before operations are read, as their size is not known yet. The last bytes are for numbers and
+/// the resume token.
 pub(super) const ENCODED_BYTES_MAX: usize =
     OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
 /// A buffer is shrunk only if that frees more than one of this many parts. Cutting a few bytes off a large block would leave a hole in the
@@ -30,29 +31,29 @@ const FULL_ENOUGH_DIVISOR: usize = 2;
 /// The number of the field `operations`, in both responses.
 const OPERATIONS_FIELD: u32 = 1;
 
-/// The fields that operations have in addition to their own fields.
+/// The optional fields that are encoded with each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Encoding {
+pub(super) struct BatchEncodingOptions {
     /// The cluster in their resume tokens, if they have any.
     pub(super) tokens: Option<ClusterId>,
-    pub(super) hashes: Hashes,
+    pub(super) hashes: HashVisibility,
 }
 
 /// Encoded operations, in ascending order.
 #[derive(Debug)]
-pub(super) struct Encoded {
+pub(super) struct EncodedOperations {
     bytes: Vec<u8>,
     subjects: Vec<u8>,
-    entries: Vec<Entry>,
-    pub(super) last: Seen,
+    entries: Vec<EncodedOperationOffsets>,
+    pub(super) last: ResumeTokenSource,
     last_erasure: u64,
-    encoding: Encoding,
+    encoding: BatchEncodingOptions,
     share: MemoryBudgetShare,
 }
 
-/// Where an operation is in [`Encoded::bytes`] and [`Encoded::subjects`].
+/// Where an operation is in [`EncodedOperations::bytes`] and [`EncodedOperations::subjects`].
 #[derive(Debug)]
-struct Entry {
+struct EncodedOperationOffsets {
     index: OperationIndex,
     bytes: Range<usize>,
     subject: Range<usize>,
@@ -60,7 +61,7 @@ struct Entry {
 }
 
 /// Takes the operations that a cursor reads.
-pub trait Collector: Send {
+pub trait OperationCollector: Send {
     /// About how many more bytes of operations are worth a read. At 0, the cursor reads no more.
     fn bytes_wanted(&self) -> usize;
 
@@ -71,36 +72,36 @@ pub trait Collector: Send {
     fn push(&mut self, operation: LogOperation);
 }
 
-/// An [`Encoded`] that has its share of the budget, and takes operations.
-pub(super) struct Draft {
-    encoded: Encoded,
+/// Builds [`EncodedOperations`], and holds their share of the budget.
+pub(super) struct ReadBatchBuilder {
+    encoded: EncodedOperations,
     pub(super) bytes_max: usize,
     finished: Counter,
 }
 
 /// The operations that a cursor yields at a time, at least one.
 #[derive(Debug)]
-pub struct Batch {
-    encoded: Arc<Encoded>,
+pub struct ReadBatch {
+    encoded: Arc<EncodedOperations>,
     ranges: Vec<Range<usize>>,
     /// Identifies the batch, so that it can be read again.
-    pub span: Span,
+    pub span: ReadBatchSpan,
 }
 
 /// Identifies a batch, so that it can be read again: it has the matches from `first` to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span {
+pub struct ReadBatchSpan {
     /// The first operation.
     pub first: OperationIndex,
     pub(super) last: OperationIndex,
     /// The size of the encoded operations.
     pub bytes: usize,
-    /// The number of stubs. An erasure changes the bytes of a batch, but not always their number.
-    stubs: usize,
-    pub(super) encoding: Encoding,
+    /// The number of tombstones. An erasure changes the bytes of a batch, but not always their number.
+    tombstones: usize,
+    pub(super) encoding: BatchEncodingOptions,
 }
 
-impl TailBatch for Encoded {
+impl TailBatch for EncodedOperations {
     fn last_erasure(&self) -> u64 {
         self.last_erasure
     }
@@ -114,13 +115,13 @@ impl TailBatch for Encoded {
     }
 }
 
-impl Draft {
-    pub(super) fn new(share: MemoryBudgetShare, encoding: Encoding, finished: Counter) -> Self {
-        let encoded = Encoded {
+impl ReadBatchBuilder {
+    pub(super) fn new(share: MemoryBudgetShare, encoding: BatchEncodingOptions, finished: Counter) -> Self {
+        let encoded = EncodedOperations {
             bytes: Vec::new(),
             subjects: Vec::new(),
             entries: Vec::new(),
-            last: Seen::default(),
+            last: ResumeTokenSource::default(),
             last_erasure: 0,
             encoding,
             share,
@@ -132,8 +133,8 @@ impl Draft {
         }
     }
 
-    /// Its operations will be read after this erasure.
-    pub(super) fn obeys(&mut self, erasure: u64) {
+    /// Records the last committed erasure. The operations of the batch will be read after it.
+    pub(super) fn set_last_erasure(&mut self, erasure: u64) {
         self.encoded.last_erasure = erasure;
     }
 
@@ -147,21 +148,22 @@ impl Draft {
     }
 
     /// Keeps as much of the share as the operations need. `None` if there are none.
-    pub(super) fn finish(self) -> Option<Arc<Encoded>> {
+    pub(super) fn finish(self) -> Option<Arc<EncodedOperations>> {
         let mut encoded = Some(self.encoded).filter(|it| !it.entries.is_empty())?;
         if encoded.bytes.len() < encoded.bytes.capacity() / SHRINK_PARTS * (SHRINK_PARTS - 1) {
             encoded.bytes.shrink_to_fit();
         }
-        let lookup = encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<Entry>();
+        let lookup =
+            encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<EncodedOperationOffsets>();
         encoded
             .share
-            .shrink_to(size_of::<Encoded>() + encoded.bytes.capacity() + lookup);
+            .shrink_to(size_of::<EncodedOperations>() + encoded.bytes.capacity() + lookup);
         self.finished.inc();
         Some(Arc::new(encoded))
     }
 }
 
-impl Collector for Draft {
+impl OperationCollector for ReadBatchBuilder {
     fn bytes_wanted(&self) -> usize {
         (self.bytes_max / FULL_ENOUGH_DIVISOR).saturating_sub(self.encoded.bytes.len())
     }
@@ -172,18 +174,18 @@ impl Collector for Draft {
 
     fn push(&mut self, operation: LogOperation) {
         let encoded = &mut self.encoded;
-        encoded.last = Seen::of(&operation);
-        let Encoding { tokens, hashes } = encoded.encoding;
-        let mut logged = logged(operation);
+        encoded.last = ResumeTokenSource::of(&operation);
+        let BatchEncodingOptions { tokens, hashes } = encoded.encoding;
+        let mut logged = to_logged_operation(operation);
         hashes.apply(&mut logged);
         if let Some(cluster) = tokens {
-            logged.resume_token = Token::after(encoded.last, cluster, hashes).to_string();
+            logged.resume_token = ParsedResumeToken::after(encoded.last, cluster, hashes).to_string();
         }
         let start = encoded.bytes.len();
         let subject_start = encoded.subjects.len();
         prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut encoded.bytes);
         encoded.subjects.extend_from_slice(logged.subject.as_bytes());
-        encoded.entries.push(Entry {
+        encoded.entries.push(EncodedOperationOffsets {
             index: encoded.last.index,
             bytes: start..encoded.bytes.len(),
             subject: subject_start..encoded.subjects.len(),
@@ -192,14 +194,14 @@ impl Collector for Draft {
     }
 }
 
-impl Batch {
+impl ReadBatch {
     /// The matches from `from` on, if any.
     pub(super) fn select(
-        encoded: Arc<Encoded>,
+        encoded: Arc<EncodedOperations>,
         from: OperationIndex,
-        filter: Option<&Filter>,
+        filter: Option<&SubjectFilter>,
     ) -> Option<Self> {
-        let is_match = |entry: &&Entry| {
+        let is_match = |entry: &&EncodedOperationOffsets| {
             entry.index >= from
                 && filter.is_none_or(|it| it.matches(&encoded.subjects[entry.subject.clone()]))
         };
@@ -207,20 +209,20 @@ impl Batch {
         let first = matches.peek()?.index;
         let mut ranges = Vec::<Range<usize>>::new();
         let mut last = first;
-        let mut stubs = 0;
+        let mut tombstones = 0;
         for entry in matches {
             last = entry.index;
-            stubs += usize::from(entry.is_erased);
+            tombstones += usize::from(entry.is_erased);
             match ranges.last_mut() {
                 Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
                 _ => ranges.push(entry.bytes.clone()),
             }
         }
-        let span = Span {
+        let span = ReadBatchSpan {
             first,
             last,
             bytes: ranges.iter().map(Range::len).sum(),
-            stubs,
+            tombstones,
             encoding: encoded.encoding,
         };
         Some(Self {
@@ -236,13 +238,13 @@ impl Batch {
     }
 
     /// Returns when this has to be dropped: `kept_until` has passed, and a cursor waits for its part of the budget.
-    pub async fn wanted(&self, kept_until: Instant) {
+    pub async fn eviction_requested(&self, kept_until: Instant) {
         self.encoded.share.evicted(kept_until).await;
     }
 }
 
 /// An operation for clients, without a resume token.
-pub fn logged(operation: LogOperation) -> v1::LoggedOperation {
+pub fn to_logged_operation(operation: LogOperation) -> v1::LoggedOperation {
     let mut logged = v1::LoggedOperation {
         index: operation.index.0,
         term: operation.term.0,

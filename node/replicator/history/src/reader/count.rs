@@ -4,8 +4,8 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::batch::BATCH_BYTES;
 use super::{OperationReader, READS_MAX};
-use crate::committed::ReadError;
-use crate::subjects::{Direction, Filter, SearchRange};
+use crate::committed::LogReadError;
+use crate::subjects::{SearchDirection, SearchRange, SubjectFilter};
 
 impl OperationReader {
     /// Counts the matches at the start of the range from `from` to the committed operation `to`. Without a filter, every operation that
@@ -13,17 +13,17 @@ impl OperationReader {
     /// has to count the rest with another call.
     pub async fn count_subjects(
         &self,
-        filter: Option<&Filter>,
+        filter: Option<&SubjectFilter>,
         from: OperationIndex,
         to: OperationIndex,
-    ) -> Result<(u64, OperationIndex), ReadError> {
-        let filter = filter.cloned().unwrap_or_else(Filter::any_subject);
-        let mut next = self.held_from(from, Some(&filter))?;
-        let Some(range) = SearchRange::new(next, to, Direction::Forward) else {
+    ) -> Result<(u64, OperationIndex), LogReadError> {
+        let filter = filter.cloned().unwrap_or_else(SubjectFilter::any_subject);
+        let mut next = self.first_readable_from(from, Some(&filter))?;
+        let Some(range) = SearchRange::new(next, to, SearchDirection::Forward) else {
             return Ok((0, to));
         };
         let counted = self.index.count(&filter, range).await;
-        let counted = counted.map_err(|_| ReadError::Stopping)?;
+        let counted = counted.map_err(|_| LogReadError::Stopping)?;
         if let Some(matches) = counted.matches {
             return Ok((matches, counted.reached));
         }

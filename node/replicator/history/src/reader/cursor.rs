@@ -1,7 +1,7 @@
 //! The progress of one read.
 //!
-//! All matches before `next` were returned, each once and in order. In history, a cursor gathers its matches itself. A cursor without an
-//! end takes them from the shared tail while it keeps up with the log, and sleeps until an operation is committed that may match.
+//! All matches before `next` were returned, each once and in order. In history, a cursor reads its matches itself. A cursor without an end
+//! takes them from the shared tail while it keeps up with the log, and sleeps until an operation is committed that may match.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,67 +9,75 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::Instant;
 
-use super::batch::{BATCH_BYTES, Batch, Collector, Draft, Encoding, Span};
-use super::search::Plan;
-use super::token::{Hashes, Seen, Token};
-use super::{Lane, OperationReader, READS_MAX};
-use crate::committed::ReadError;
-use crate::subjects::{Direction, Filter, News, SearchRange, Subscription};
+use super::batch::{
+    BATCH_BYTES, BatchEncodingOptions, OperationCollector, ReadBatch, ReadBatchBuilder, ReadBatchSpan,
+};
+use super::search::FilteredReadPlan;
+use super::token::{HashVisibility, ParsedResumeToken, ResumeTokenSource};
+use super::{OperationReader, READS_MAX, ReadBudgetLane};
+use crate::committed::LogReadError;
+use crate::subjects::{
+    SearchDirection, SearchRange, SubjectFilter, SubjectSubscriptionHandle, SubscriptionUpdate,
+};
 
 /// A cursor counts as being at the end of the log for this long after it was last there.
 const LIVE_MAX: Duration = Duration::from_secs(1);
 /// Reading this many operations at the end of the log is faster than a search, which needs another thread.
 const FEW_OPERATIONS: u64 = 128;
-/// A read for a [`Collector`] has at least this size, because the collector may leave out most operations.
+/// A read for a [`OperationCollector`] has at least this size, because the collector may leave out most operations.
 const FETCH_BYTES_MIN: usize = 16 << 10;
 
 /// A read in progress. If a step is cancelled or fails, it may have passed operations that it has not returned.
 #[derive(Debug)]
-pub struct Cursor {
+pub struct ReadCursor {
     reader: Arc<OperationReader>,
-    filter: Option<Filter>,
+    filter: Option<SubjectFilter>,
     next: OperationIndex,
     /// The end of the range; `None` if it follows the log.
     to: Option<OperationIndex>,
     /// Number of operations that may still be returned.
-    left: u64,
+    remaining: u64,
     /// The lane, unless it is at the end of the log.
-    lane: Lane,
+    lane: ReadBudgetLane,
     has_tokens: bool,
-    hashes: Hashes,
+    hashes: HashVisibility,
     /// The last operation that was read. No match was returned after it.
-    seen: Option<Seen>,
-    plan: Option<Plan>,
+    last_read: Option<ResumeTokenSource>,
+    plan: Option<FilteredReadPlan>,
     /// Present from the first step on, if it follows the log with a filter.
-    subscription: Option<Subscription>,
+    subscription: Option<SubjectSubscriptionHandle>,
     /// When it was last at the end of the log.
     caught_up: Option<Instant>,
     woken_at: Option<Instant>,
 }
 
-/// The result of [`Cursor::step`].
+/// The result of [`ReadCursor::step`].
 #[derive(Debug)]
-pub enum Step {
+pub enum CursorStep {
     /// The next operations that match.
-    Found(Batch),
+    Found(ReadBatch),
     /// Nothing has matched. The search goes on, unless the cursor is done.
-    Passed,
-    /// The cursor is at the end of the log, until it is [woken](Cursor::woken).
+    NoMatch,
+    /// The cursor is at the end of the log, until it is [woken](ReadCursor::woken).
     Idle,
 }
 
-impl Cursor {
-    pub(super) fn new(reader: Arc<OperationReader>, next: OperationIndex, filter: Option<Filter>) -> Self {
+impl ReadCursor {
+    pub(super) fn new(
+        reader: Arc<OperationReader>,
+        next: OperationIndex,
+        filter: Option<SubjectFilter>,
+    ) -> Self {
         Self {
             reader,
             filter,
             next,
             to: None,
-            left: u64::MAX,
-            lane: Lane::Behind,
+            remaining: u64::MAX,
+            lane: ReadBudgetLane::CatchUp,
             has_tokens: false,
-            hashes: Hashes::Shown,
-            seen: None,
+            hashes: HashVisibility::Shown,
+            last_read: None,
             plan: None,
             subscription: None,
             caught_up: None,
@@ -81,13 +89,13 @@ impl Cursor {
     #[must_use]
     pub fn until(mut self, to: OperationIndex, limit: Option<u64>) -> Self {
         self.to = Some(to);
-        self.left = limit.unwrap_or(u64::MAX);
+        self.remaining = limit.unwrap_or(u64::MAX);
         self
     }
 
     /// Takes the memory for batches from this lane.
     #[must_use]
-    pub fn in_lane(mut self, lane: Lane) -> Self {
+    pub fn in_lane(mut self, lane: ReadBudgetLane) -> Self {
         self.lane = lane;
         self
     }
@@ -101,7 +109,7 @@ impl Cursor {
 
     /// Says whether batches and resume tokens have hashes, as they do by default.
     #[must_use]
-    pub fn with_hashes(mut self, hashes: Hashes) -> Self {
+    pub fn with_hashes(mut self, hashes: HashVisibility) -> Self {
         self.hashes = hashes;
         self
     }
@@ -123,12 +131,16 @@ impl Cursor {
 
     /// Whether the read has reached its end or its limit.
     pub fn is_done(&self) -> bool {
-        self.left == 0 || self.to.is_some_and(|to| self.next > to)
+        self.remaining == 0 || self.to.is_some_and(|to| self.next > to)
     }
 
     /// The commit index. It is at least that of every operation that was returned.
     pub fn commit(&self) -> OperationIndex {
-        let known = self.seen.map(|seen| seen.index).max(self.to).unwrap_or_default();
+        let known = self
+            .last_read
+            .map(|seen| seen.index)
+            .max(self.to)
+            .unwrap_or_default();
         known.max(*self.reader.log.commit().borrow())
     }
 
@@ -136,39 +148,39 @@ impl Cursor {
     pub fn committed_at(&self) -> Option<Instant> {
         self.subscription
             .as_ref()
-            .map_or(self.woken_at, Subscription::committed_at)
+            .map_or(self.woken_at, SubjectSubscriptionHandle::committed_at)
     }
 
     /// The token that continues with the next operation. If there is none, an earlier token may do as well, because the operations after
     /// it have not matched.
-    pub async fn token(&self, previous: Option<Token>) -> Option<Token> {
+    pub async fn token(&self, previous: Option<ParsedResumeToken>) -> Option<ParsedResumeToken> {
         let cluster = *self.reader.log.cluster().borrow();
         let seen = self
-            .seen
+            .last_read
             .zip(cluster)
-            .map(|(seen, cluster)| Token::after(seen, cluster, self.hashes));
+            .map(|(seen, cluster)| ParsedResumeToken::after(seen, cluster, self.hashes));
         match [previous, seen]
             .into_iter()
             .flatten()
             .find(|token| token.next() == self.next)
         {
             Some(token) => Some(token),
-            None => Token::before(self.next, self.reader.log(), self.hashes)
+            None => ParsedResumeToken::before(self.next, self.reader.log(), self.hashes)
                 .await
                 .or(seen)
                 .or(previous),
         }
     }
 
-    /// Resolves when a cursor that was [`Step::Idle`] may have new matches. This may be cancelled.
-    pub async fn woken(&mut self) -> Result<(), ReadError> {
+    /// Resolves when a cursor that was [`CursorStep::Idle`] may have new matches. This may be cancelled.
+    pub async fn woken(&mut self) -> Result<(), LogReadError> {
         if let Some(subscription) = &self.subscription {
             subscription.woken().await;
         } else {
             let mut commits = self.reader.log.commit();
             let next = self.next;
             let committed = commits.wait_for(|commit| *commit >= next).await;
-            committed.map_err(|_| ReadError::Stopping)?;
+            committed.map_err(|_| LogReadError::Stopping)?;
         }
         self.woken_at = Some(Instant::now());
         self.caught_up = self.woken_at;
@@ -176,27 +188,27 @@ impl Cursor {
     }
 
     /// Resolves when the log has dropped operations that the cursor may need. No operation is kept for it.
-    pub async fn overtaken(&self) -> ReadError {
+    pub async fn overtaken_by_retention(&self) -> LogReadError {
         let mut dropped = self.reader.log.dropped();
         loop {
-            if let Err(dropped) = self.reader.held_from(self.next, self.filter.as_ref()) {
+            if let Err(dropped) = self.reader.first_readable_from(self.next, self.filter.as_ref()) {
                 return dropped;
             }
             if dropped.changed().await.is_err() {
-                return ReadError::Stopping;
+                return LogReadError::Stopping;
             }
         }
     }
 
     /// Does a bounded amount of work.
-    pub async fn step(&mut self) -> Result<Step, ReadError> {
+    pub async fn step(&mut self) -> Result<CursorStep, LogReadError> {
         if self.is_done() {
-            return Ok(Step::Passed);
+            return Ok(CursorStep::NoMatch);
         }
         let is_following = self.to.is_none() && self.plan.is_none();
-        if is_following && self.skip_to_news() {
+        if is_following && self.skip_non_matching() {
             self.caught_up = Some(Instant::now());
-            return Ok(Step::Idle);
+            return Ok(CursorStep::Idle);
         }
         let commit = self.commit();
         let batch = if is_following && self.caught_up.is_some_and(|at| at.elapsed() < LIVE_MAX) {
@@ -208,24 +220,24 @@ impl Cursor {
         if self.next > commit {
             self.caught_up = Some(Instant::now());
         }
-        Ok(batch.map_or(Step::Passed, Step::Found))
+        Ok(batch.map_or(CursorStep::NoMatch, CursorStep::Found))
     }
 
-    /// Whether a cursor without an end has nothing to [collect](Cursor::collect) until it is [woken](Cursor::woken).
+    /// Whether a cursor without an end has nothing to [collect](ReadCursor::collect) until it is [woken](ReadCursor::woken).
     pub fn is_idle(&mut self) -> bool {
-        self.to.is_none() && self.plan.is_none() && self.skip_to_news()
+        self.to.is_none() && self.plan.is_none() && self.skip_non_matching()
     }
 
-    /// Does a bounded amount of work like [`Cursor::step`], but encodes nothing, and takes nothing of the budget. Whatever the outcome,
-    /// the collector has got all matches before [`Cursor::next`]. Without a filter, the limit of [`Cursor::until`] does not apply.
-    pub async fn collect(&mut self, collector: &mut impl Collector) -> Result<(), ReadError> {
+    /// Does a bounded amount of work like [`ReadCursor::step`], but encodes nothing, and takes nothing of the budget. Whatever the outcome,
+    /// the collector has got all matches before [`ReadCursor::next`]. Without a filter, the limit of [`ReadCursor::until`] does not apply.
+    pub async fn collect(&mut self, collector: &mut impl OperationCollector) -> Result<(), LogReadError> {
         let to = self.to.unwrap_or_else(|| self.commit());
         if let Some(filter) = self.filter.clone() {
             if self.to.is_none() && self.plan.is_none() && to.since(self.next) < FEW_OPERATIONS {
-                self.next = self.reader.held_from(self.next, Some(&filter))?;
-                self.plan = Some(Plan::without_index(to));
+                self.next = self.reader.first_readable_from(self.next, Some(&filter))?;
+                self.plan = Some(FilteredReadPlan::without_index(to));
             }
-            return self.gather_matches(&filter, collector, to).await;
+            return self.collect_matches(&filter, collector, to).await;
         }
         for _ in 0..READS_MAX {
             if self.next > to || collector.bytes_wanted() == 0 {
@@ -237,7 +249,7 @@ impl Cursor {
                     return Ok(());
                 }
                 self.next = operation.index + 1;
-                self.seen = Some(Seen::of(&operation));
+                self.last_read = Some(ResumeTokenSource::of(&operation));
                 collector.push(operation);
             }
         }
@@ -245,38 +257,43 @@ impl Cursor {
     }
 
     /// The same bytes as a batch that this cursor has returned, unless the operations were dropped or erased meanwhile.
-    pub async fn read_again(&self, span: Span) -> Result<Batch, ReadError> {
+    pub async fn read_again(&self, span: ReadBatchSpan) -> Result<ReadBatch, LogReadError> {
         self.reader.metrics.read_again.inc();
-        let mut draft = self.reader.draft(self.lane, span.encoding).await;
-        draft.bytes_max = usize::MAX;
+        let mut builder = self.reader.batch_builder(self.lane, span.encoding).await;
+        builder.bytes_max = usize::MAX;
         let again = self.reader.read(span.first, self.filter.clone());
         let mut again = again.until(span.last, None);
         while !again.is_done() {
-            again.gather(&mut draft, span.last).await?;
+            again.fill_batch(&mut builder, span.last).await?;
         }
-        let batch = draft
+        let batch = builder
             .finish()
-            .and_then(|all| Batch::select(all, span.first, None));
-        batch.filter(|batch| batch.span == span).ok_or(ReadError::Erased)
+            .and_then(|all| ReadBatch::select(all, span.first, None));
+        batch
+            .filter(|batch| batch.span == span)
+            .ok_or(LogReadError::Erased)
     }
 
     /// Passes the new operations that are known not to match. Returns whether no others are left.
-    fn skip_to_news(&mut self) -> bool {
+    fn skip_non_matching(&mut self) -> bool {
         let Some(filter) = &self.filter else {
             return self.next > self.commit();
         };
         let subscribe = || self.reader.index.subscribe(filter.clone());
-        let news = self.subscription.get_or_insert_with(subscribe).news(self.next);
+        let news = self
+            .subscription
+            .get_or_insert_with(subscribe)
+            .update_from(self.next);
         self.next = self.next.max(match news {
-            News::MatchesFrom(first) => first,
-            News::NoMatchThrough(last) => last + 1,
+            SubscriptionUpdate::MatchesFrom(first) => first,
+            SubscriptionUpdate::NoMatchThrough(last) => last + 1,
         });
-        matches!(news, News::NoMatchThrough(_))
+        matches!(news, SubscriptionUpdate::NoMatchThrough(_))
     }
 
-    async fn take_from_tail(&mut self, commit: OperationIndex) -> Result<Option<Batch>, ReadError> {
+    async fn take_from_tail(&mut self, commit: OperationIndex) -> Result<Option<ReadBatch>, LogReadError> {
         if self.filter.is_some() {
-            self.next = self.reader.held_from(self.next, self.filter.as_ref())?;
+            self.next = self.reader.first_readable_from(self.next, self.filter.as_ref())?;
         }
         let from = self.next;
         if from > commit {
@@ -284,44 +301,50 @@ impl Cursor {
         }
         let encoded = self.reader.tail_around(from, self.hashes).await?;
         self.next = encoded.last.index + 1;
-        self.seen = Some(encoded.last);
-        Ok(Batch::select(encoded, from, self.filter.as_ref()))
+        self.last_read = Some(encoded.last);
+        Ok(ReadBatch::select(encoded, from, self.filter.as_ref()))
     }
 
-    async fn read_history(&mut self) -> Result<Option<Batch>, ReadError> {
-        let encoding = Encoding {
+    async fn read_history(&mut self) -> Result<Option<ReadBatch>, LogReadError> {
+        let encoding = BatchEncodingOptions {
             tokens: self.reader.log.cluster().borrow().filter(|_| self.has_tokens),
             hashes: self.hashes,
         };
         let from = self.next;
-        let mut draft = self.reader.draft(self.lane, encoding).await;
-        self.gather(&mut draft, self.to.unwrap_or_else(|| self.commit()))
+        let mut builder = self.reader.batch_builder(self.lane, encoding).await;
+        self.fill_batch(&mut builder, self.to.unwrap_or_else(|| self.commit()))
             .await?;
-        Ok(draft.finish().and_then(|all| Batch::select(all, from, None)))
+        Ok(builder
+            .finish()
+            .and_then(|all| ReadBatch::select(all, from, None)))
     }
 
     /// Adds matches up to the committed operation `to` to a batch.
-    async fn gather(&mut self, draft: &mut Draft, to: OperationIndex) -> Result<(), ReadError> {
+    async fn fill_batch(
+        &mut self,
+        builder: &mut ReadBatchBuilder,
+        to: OperationIndex,
+    ) -> Result<(), LogReadError> {
         let Some(filter) = self.filter.clone() else {
-            let last = to.min(self.next.saturating_add(self.left - 1));
+            let last = to.min(self.next.saturating_add(self.remaining - 1));
             let operations = self.reader.fetch(self.next, last, BATCH_BYTES).await?;
-            self.seen = operations.last().map(Seen::of);
+            self.last_read = operations.last().map(ResumeTokenSource::of);
             self.next += operations.len() as u64;
-            self.left -= operations.len() as u64;
-            draft.extend(operations);
+            self.remaining -= operations.len() as u64;
+            builder.extend(operations);
             return Ok(());
         };
-        self.gather_matches(&filter, draft, to).await
+        self.collect_matches(&filter, builder, to).await
     }
 
-    async fn gather_matches(
+    async fn collect_matches(
         &mut self,
-        filter: &Filter,
-        collector: &mut impl Collector,
+        filter: &SubjectFilter,
+        collector: &mut impl OperationCollector,
         to: OperationIndex,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), LogReadError> {
         for _ in 0..READS_MAX {
-            let Some(piece) = self.plan.as_mut().and_then(|plan| plan.piece(self.next)) else {
+            let Some(piece) = self.plan.as_mut().and_then(|plan| plan.next_range(self.next)) else {
                 self.next = self
                     .plan
                     .take()
@@ -329,9 +352,12 @@ impl Cursor {
                 if self.next > to {
                     break;
                 }
-                self.next = self.reader.held_from(self.next, Some(filter))?.min(to + 1);
-                if let Some(range) = SearchRange::new(self.next, to, Direction::Forward) {
-                    self.plan = Some(self.reader.plan(filter, range, self.left).await?);
+                self.next = self
+                    .reader
+                    .first_readable_from(self.next, Some(filter))?
+                    .min(to + 1);
+                if let Some(range) = SearchRange::new(self.next, to, SearchDirection::Forward) {
+                    self.plan = Some(self.reader.plan(filter, range, self.remaining).await?);
                 }
                 continue;
             };
@@ -351,12 +377,12 @@ impl Cursor {
                     return Ok(());
                 }
                 self.next = operation.index + 1;
-                self.seen = Some(Seen::of(&operation));
+                self.last_read = Some(ResumeTokenSource::of(&operation));
                 if is_match {
                     collector.push(operation);
-                    self.left -= 1;
+                    self.remaining -= 1;
                 }
-                if self.left == 0 {
+                if self.remaining == 0 {
                     return Ok(());
                 }
             }

@@ -8,18 +8,18 @@ use raftlog_replicate_log::erasure::{ERASE_SUBJECT, ErasureSelection};
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 use raftlog_time::UnixMicros;
 
-use super::{Collector, Lane, OperationReader};
-use crate::committed::ReadError;
-use crate::log::erasure::search::Search;
-use crate::subjects::{Direction, Filter, SearchRange};
+use super::{OperationCollector, OperationReader, ReadBudgetLane};
+use crate::committed::LogReadError;
+use crate::log::erasure::search::ErasureChunkSearch;
+use crate::subjects::{SearchDirection, SearchRange, SubjectFilter};
 
 /// A periodic erasure looks for its predecessor among this many of the latest erasures.
 const PREDECESSORS_MAX: u64 = 1_000;
 
 /// Passes every operation to a function.
-struct Visitor<F>(F);
+struct CallbackCollector<F>(F);
 
-impl<F: FnMut(LogOperation) + Send> Collector for Visitor<F> {
+impl<F: FnMut(LogOperation) + Send> OperationCollector for CallbackCollector<F> {
     fn bytes_wanted(&self) -> usize {
         usize::MAX
     }
@@ -35,10 +35,10 @@ impl<F: FnMut(LogOperation) + Send> Collector for Visitor<F> {
 
 impl OperationReader {
     /// Carries out a search. Where the index has a gap, every chunk counts.
-    pub async fn search_chunks(&self, search: &Search) -> BTreeSet<ChunkRange> {
+    pub async fn search_chunks(&self, search: &ErasureChunkSearch) -> BTreeSet<ChunkRange> {
         let mut found = BTreeSet::new();
         for erasure in &search.erasures {
-            let filter = Filter::of_erasure(erasure);
+            let filter = SubjectFilter::of_erasure(erasure);
             let (from, through) = erasure.range().into_inner();
             // No subject matches from the current chunk up to just before this operation.
             let mut candidate = OperationIndex(0);
@@ -60,11 +60,11 @@ impl OperationReader {
     /// The first operation of a range that may match; `OperationIndex::MAX` if none does.
     async fn first_candidate(
         &self,
-        filter: &Filter,
+        filter: &SubjectFilter,
         mut next: OperationIndex,
         last: OperationIndex,
     ) -> OperationIndex {
-        while let Some(range) = SearchRange::new(next, last, Direction::Forward) {
+        while let Some(range) = SearchRange::new(next, last, SearchDirection::Forward) {
             let Ok(found) = self.index.search(filter, range, 1).await else {
                 return next;
             };
@@ -83,7 +83,7 @@ impl OperationReader {
         self: &Arc<Self>,
         erasure: &mut ErasureSelection,
         before: Option<UnixMicros>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), LogReadError> {
         if let Some(before) = before {
             erasure.through = self.first_since(before, OperationIndex(erasure.through)).await?.0 - 1;
             erasure.from = self.covered_through(erasure).await? + 1;
@@ -100,13 +100,13 @@ impl OperationReader {
                 break;
             }
         }
-        if let Some(filter) = Filter::of_erasure(erasure) {
+        if let Some(filter) = SubjectFilter::of_erasure(erasure) {
             let mut cursor = self
                 .read(OperationIndex(erasure.from), Some(filter))
                 .until(first - 1, Some(1));
             while !cursor.is_done() {
                 cursor
-                    .collect(&mut Visitor(|found: LogOperation| first = found.index))
+                    .collect(&mut CallbackCollector(|found: LogOperation| first = found.index))
                     .await?;
             }
         }
@@ -116,16 +116,22 @@ impl OperationReader {
 
     /// The end of the recent erasures with the same selection, or 0. It is 0 too after a restore has ignored an erasure, which may have
     /// left data before that end.
-    async fn covered_through(self: &Arc<Self>, erasure: &ErasureSelection) -> Result<u64, ReadError> {
-        let filter = Filter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
+    async fn covered_through(self: &Arc<Self>, erasure: &ErasureSelection) -> Result<u64, LogReadError> {
+        let filter = SubjectFilter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
         let held = self.log.dropped().borrow().index + 1;
         let last = *self.log.last_erasure().borrow();
         let first = self
-            .start_of_last(held, last, filter.as_ref(), PREDECESSORS_MAX, Lane::Behind)
+            .start_of_last(
+                held,
+                last,
+                filter.as_ref(),
+                PREDECESSORS_MAX,
+                ReadBudgetLane::CatchUp,
+            )
             .await?;
         let mut through = 0;
         let mut has_ignored = false;
-        let mut visitor = Visitor(|operation: LogOperation| {
+        let mut visitor = CallbackCollector(|operation: LogOperation| {
             let earlier = ErasureSelection::of(&operation);
             has_ignored |= earlier.is_none();
             if let Some(earlier) = earlier

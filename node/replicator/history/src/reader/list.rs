@@ -6,9 +6,9 @@ use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_P
 use raftlog_raft::ids::OperationIndex;
 
 use super::batch::ENCODED_BYTES_MAX;
-use super::{Hashes, OperationReader, logged};
-use crate::committed::ReadError;
-use crate::subjects::{Filter, Latest, NotLookedUp, Page};
+use super::{HashVisibility, OperationReader, to_logged_operation};
+use crate::committed::LogReadError;
+use crate::subjects::{LatestSubjectOperation, SubjectFilter, SubjectListPage, SubjectLookupError};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
@@ -45,9 +45,9 @@ impl OperationReader {
         &self,
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
-        hashes: Hashes,
+        hashes: HashVisibility,
         client: ClientFairnessKey,
-    ) -> Result<(Vec<u8>, MemoryBudgetShare), ReadError> {
+    ) -> Result<(Vec<u8>, MemoryBudgetShare), LogReadError> {
         let mut share = self.pages.share_for(client);
         let needed = memory_for(request, SUBJECTS_PAGE_BYTES_MAX);
         if !share.try_grow(needed) {
@@ -77,12 +77,12 @@ impl OperationReader {
         &self,
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
-        hashes: Hashes,
+        hashes: HashVisibility,
         bytes_max: usize,
-    ) -> Result<Option<Vec<u8>>, ReadError> {
+    ) -> Result<Option<Vec<u8>>, LogReadError> {
         let from = OperationIndex(request.from_index.max(1));
-        let held_from = || self.held_from(from, Some(&Filter::any_subject()));
-        let page = Page::new(
+        let held_from = || self.first_readable_from(from, Some(&SubjectFilter::any_subject()));
+        let page = SubjectListPage::new(
             &request.prefix,
             &request.after,
             limit_of(request),
@@ -90,11 +90,11 @@ impl OperationReader {
         );
         let page = match self.index.list(page).await {
             Ok(page) => page,
-            Err(NotLookedUp::Stopping) => return Err(ReadError::Stopping),
-            Err(NotLookedUp::Late) => {
+            Err(SubjectLookupError::Stopping) => return Err(LogReadError::Stopping),
+            Err(SubjectLookupError::TimedOut) => {
                 held_from()?;
                 let why = "this replicator's index of subjects is busy or being rebuilt: try again later, or ask another replicator";
-                return Err(ReadError::Busy(why.into()));
+                return Err(LogReadError::Busy(why.into()));
             }
         };
         let mut bytes = Vec::new();
@@ -132,9 +132,9 @@ impl OperationReader {
     async fn listed(
         &self,
         subject: &[u8],
-        latest: Latest,
+        latest: LatestSubjectOperation,
         with_operation: bool,
-    ) -> Result<v1::ListedSubject, ReadError> {
+    ) -> Result<v1::ListedSubject, LogReadError> {
         let mut listed = v1::ListedSubject {
             subject: String::from_utf8_lossy(subject).into(),
             index: latest.index.0,
@@ -143,7 +143,12 @@ impl OperationReader {
         match latest.time {
             Some(time) if !with_operation => listed.time_micros = time.0,
             _ => {
-                let operation = logged(self.log.look_up(latest.index).await?.ok_or(ReadError::Stopping)?);
+                let operation = to_logged_operation(
+                    self.log
+                        .look_up(latest.index)
+                        .await?
+                        .ok_or(LogReadError::Stopping)?,
+                );
                 listed.time_micros = operation.time_micros;
                 listed.operation = with_operation.then_some(operation);
             }

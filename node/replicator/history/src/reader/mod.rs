@@ -1,14 +1,15 @@
 //! Reads committed operations: [`OperationReader::read`] serves history and the end of the log, with and without a filter.
 //!
-//! A read is a [`Cursor`] that yields [`Batch`]es of encoded operations. In history, it reads them for itself. At the end of the log, all
+//! A read is a [`ReadCursor`] that yields [`ReadBatch`]es of encoded operations. In history, it reads them for itself. At the end of the log, all
 //! cursors take them from one tail, whatever their filters; those without hashes share a second.
 //! The reader knows nothing of connections, and of the replicator only the
 //! [`CommittedLog`] and the index of subjects.
 //!
-//! All batches are within a budget of bytes. It has a part for each [`Lane`], so that cursors in one lane never wait for those in another.
-//! A caller that holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
+//! All batches are within a budget of bytes. It has a part for each [`ReadBudgetLane`], so that cursors in one lane never wait for those in
+//! another. A caller that holds a batch for long has to drop it [on request](ReadBatch::eviction_requested), and can [read it
+//! again](ReadCursor::read_again).
 //!
-//! A caller that bounds its own memory, and wants the operations themselves, [collects](Cursor::collect) them without batches.
+//! A caller that bounds its own memory, and wants the operations themselves, [collects](ReadCursor::collect) them without batches.
 
 mod batch;
 mod count;
@@ -29,17 +30,17 @@ use raftlog_net::streams::{LogTailCache, TailCachePool};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::LogOperation;
 
-use crate::committed::{CommittedLog, ReadError};
-use crate::subjects::{Filter, SubjectIndex};
-use batch::{BATCH_BYTES, Draft, ENCODED_BYTES_MAX, Encoded, Encoding};
+use crate::committed::{CommittedLog, LogReadError};
+use crate::subjects::{SubjectFilter, SubjectIndex};
+use batch::{BATCH_BYTES, BatchEncodingOptions, ENCODED_BYTES_MAX, EncodedOperations, ReadBatchBuilder};
 
-pub use batch::{Batch, Collector, Span, logged};
-pub use cursor::{Cursor, Step};
-pub use token::{Hashes, Token};
+pub use batch::{OperationCollector, ReadBatch, ReadBatchSpan, to_logged_operation};
+pub use cursor::{CursorStep, ReadCursor};
+pub use token::{HashVisibility, ParsedResumeToken};
 
 /// The budget of each lane.
 const LANE_BYTES: usize = 8 << 20;
-/// The part of the budget of [`Lane::Live`] in which the latest batches stay for other cursors.
+/// The part of the budget of [`ReadBudgetLane::Live`] in which the latest batches stay for other cursors.
 const TAIL_BYTES: usize = LANE_BYTES / 2;
 
 /// The budget for pages of the list of subjects.
@@ -52,17 +53,17 @@ const READS_MAX: usize = 64;
 
 /// The cursors that share a part of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lane {
+pub enum ReadBudgetLane {
     /// The cursors at the end of the log.
     Live,
     /// The cursors of calls in reserved slots.
     Reserved,
     /// All other cursors.
-    Behind,
+    CatchUp,
 }
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ReaderMetrics {
         /// Memory for the messages of watches, reads and lists of subjects, of a budget of 52 MiB
         bytes: Gauge = "raftlog_replicator_watch_buffer_bytes",
         /// Messages that were read from the log and encoded for watches and reads; watches at the end of the log share them
@@ -79,13 +80,13 @@ raftlog_metrics::declare! {
 pub struct OperationReader {
     log: Box<dyn CommittedLog>,
     index: SubjectIndex,
-    /// By [`Lane`].
+    /// By [`ReadBudgetLane`].
     lanes: [Arc<MemoryBudget>; 3],
     copies: Arc<MemoryBudget>,
     pages: Arc<MemoryBudget>,
     short_pages: Arc<MemoryBudget>,
     live: Mutex<LiveTails>,
-    metrics: Metrics,
+    metrics: ReaderMetrics,
 }
 
 /// The batches at the end of the log.
@@ -94,8 +95,8 @@ struct LiveTails {
     /// The cluster in their resume tokens.
     cluster: Option<ClusterId>,
 
-    /// By [`Hashes`]. They share their memory, and one that nobody reads stays empty.
-    tails: [Arc<LogTailCache<Encoded>>; 2],
+    /// By [`HashVisibility`]. They share their memory, and one that nobody reads stays empty.
+    tails: [Arc<LogTailCache<EncodedOperations>>; 2],
 }
 
 impl LiveTails {
@@ -109,9 +110,9 @@ impl LiveTails {
 impl OperationReader {
     /// The reader of `log`, whose subjects `index` describes.
     pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex) -> Arc<Self> {
-        let metrics = Metrics::default();
+        let metrics = ReaderMetrics::default();
         let pages = MemoryBudget::new(PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted);
-        // Batches that are given up count when they are read again.
+        // Batches that are evicted count when they are read again.
         let budget = || MemoryBudget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
         Arc::new(Self {
             log: Box::new(log),
@@ -132,8 +133,8 @@ impl OperationReader {
 
     /// A cursor for the committed operations from `from` on that match the filter. Unless it is given an end, it also returns those
     /// that are committed later. `from` is at least 1.
-    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
-        Cursor::new(Arc::clone(self), from, filter)
+    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<SubjectFilter>) -> ReadCursor {
+        ReadCursor::new(Arc::clone(self), from, filter)
     }
 
     /// The log that is read.
@@ -148,16 +149,16 @@ impl OperationReader {
 
     /// The first operation from `from` on that can match. Fails if such an operation was dropped: those from before feature level 3 match
     /// no filter, as they have no subject.
-    pub fn held_from(
+    pub fn first_readable_from(
         &self,
         from: OperationIndex,
-        filter: Option<&Filter>,
-    ) -> Result<OperationIndex, ReadError> {
+        filter: Option<&SubjectFilter>,
+    ) -> Result<OperationIndex, LogReadError> {
         let dropped = *self.log.dropped().borrow();
         let first = dropped.index.saturating_add(1);
         match filter {
             _ if from < first && (filter.is_none() || dropped.attributes_hash != 0) => {
-                Err(ReadError::Dropped { from, first })
+                Err(LogReadError::Dropped { from, first })
             }
             Some(_) => Ok(from.max(first).max(self.log.first_with_attributes())),
             None => Ok(from),
@@ -165,14 +166,14 @@ impl OperationReader {
     }
 
     /// Waits until the budget allows the largest batch. Its operations are read only then.
-    async fn share(&self, lane: Lane) -> MemoryBudgetShare {
+    async fn share(&self, lane: ReadBudgetLane) -> MemoryBudgetShare {
         let mut share = self.lanes[lane as usize].share();
         share.grow(ENCODED_BYTES_MAX).await;
         share
     }
 
-    async fn draft(&self, lane: Lane, encoding: Encoding) -> Draft {
-        Draft::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
+    async fn batch_builder(&self, lane: ReadBudgetLane, encoding: BatchEncodingOptions) -> ReadBatchBuilder {
+        ReadBatchBuilder::new(self.share(lane).await, encoding, self.metrics.encoded.clone())
     }
 
     /// The operations for one batch from the committed operation `first` on, at least one.
@@ -181,15 +182,19 @@ impl OperationReader {
         first: OperationIndex,
         last: OperationIndex,
         bytes_max: usize,
-    ) -> Result<Vec<LogOperation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, LogReadError> {
         let operations = self.log.fetch(first, last, bytes_max).await?;
         Some(operations)
             .filter(|it| !it.is_empty())
-            .ok_or(ReadError::Stopping)
+            .ok_or(LogReadError::Stopping)
     }
 
     /// Consecutive operations from the tail, among which is the committed operation `index`.
-    async fn tail_around(&self, index: OperationIndex, hashes: Hashes) -> Result<Arc<Encoded>, ReadError> {
+    async fn tail_around(
+        &self,
+        index: OperationIndex,
+        hashes: HashVisibility,
+    ) -> Result<Arc<EncodedOperations>, LogReadError> {
         let tokens = *self.log.cluster().borrow();
         let tail = {
             let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
@@ -200,10 +205,12 @@ impl OperationReader {
         };
         tail.apply_erasure(self.log.last_erasure().borrow().0);
         let read = || async {
-            let mut draft = self.draft(Lane::Live, Encoding { tokens, hashes }).await;
-            draft.obeys(tail.last_erasure());
-            draft.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
-            draft.finish().ok_or(ReadError::Stopping)
+            let mut builder = self
+                .batch_builder(ReadBudgetLane::Live, BatchEncodingOptions { tokens, hashes })
+                .await;
+            builder.set_last_erasure(tail.last_erasure());
+            builder.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
+            builder.finish().ok_or(LogReadError::Stopping)
         };
         tail.find_or_read(index.0 - 1, read).await
     }

@@ -8,52 +8,52 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::LogOperation;
 
 use super::batch::BATCH_BYTES;
-use super::{Lane, OperationReader};
-use crate::committed::ReadError;
-use crate::subjects::{Direction, Filter, Found, SearchRange};
+use super::{OperationReader, ReadBudgetLane};
+use crate::committed::LogReadError;
+use crate::subjects::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
 
 /// Maximum number of matches that a read asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
 /// Matches that are at most this far apart are read together, with the operations between them. A small operation that was written
 /// alone takes up to 1 KiB on disk.
-const READ_TOGETHER: u64 = 80;
+const COALESCE_DISTANCE: u64 = 80;
 /// Matches are only read together as far as that takes this many bytes of operations for each.
 const BYTES_PER_MATCH: usize = 48 << 10;
 /// To go backward, the log is read forward in pieces of this many operations.
 const PIECE_OPERATIONS: u64 = 1_024;
 
-/// The answer of the index about the next operations of a cursor: which of them, up to `through`, have to be read.
+/// The response of the index about the next operations of a cursor: which of them, up to `through`, have to be read.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct FilteredReadPlan {
     pub(super) through: OperationIndex,
     /// `None` if any operation may match.
     indexes: Option<VecDeque<OperationIndex>>,
     /// Matches that are at most this far apart are read together. It shrinks if operations turn out to be large.
-    together: u64,
+    coalesce_distance: u64,
 }
 
 /// Operations to read at once.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct PlannedReadRange {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) bytes_max: usize,
 }
 
-impl Plan {
+impl FilteredReadPlan {
     /// Reads all operations up to `through`.
     pub(super) fn without_index(through: OperationIndex) -> Self {
         Self {
             through,
             indexes: None,
-            together: READ_TOGETHER,
+            coalesce_distance: COALESCE_DISTANCE,
         }
     }
 
     /// The operations to read next. `None` if nothing matches from `next` to the end of the plan.
-    pub(super) fn piece(&mut self, next: OperationIndex) -> Option<Piece> {
+    pub(super) fn next_range(&mut self, next: OperationIndex) -> Option<PlannedReadRange> {
         let Some(indexes) = &mut self.indexes else {
-            return (next <= self.through).then_some(Piece {
+            return (next <= self.through).then_some(PlannedReadRange {
                 first: next,
                 last: self.through,
                 bytes_max: BATCH_BYTES,
@@ -62,9 +62,9 @@ impl Plan {
         indexes.drain(..indexes.partition_point(|index| *index < next));
         let pairs = indexes.iter().zip(indexes.iter().skip(1));
         let together = pairs
-            .take_while(|(one, other)| other.since(**one) <= self.together)
+            .take_while(|(one, other)| other.since(**one) <= self.coalesce_distance)
             .count();
-        Some(Piece {
+        Some(PlannedReadRange {
             first: *indexes.front()?,
             last: *indexes.get(together)?,
             bytes_max: BATCH_BYTES.min((together + 1) * BYTES_PER_MATCH),
@@ -75,7 +75,7 @@ impl Plan {
     pub(super) fn fetched(&mut self, operations: &[LogOperation]) {
         let bytes: usize = operations.iter().map(LogOperation::weight).sum();
         if let Some(fitting) = (BYTES_PER_MATCH * operations.len()).checked_div(bytes) {
-            self.together = self.together.min(fitting as u64).max(1);
+            self.coalesce_distance = self.coalesce_distance.min(fitting as u64).max(1);
         }
     }
 }
@@ -84,15 +84,15 @@ impl OperationReader {
     /// Plans to read up to `count` matches at the start of a range.
     pub(super) async fn plan(
         &self,
-        filter: &Filter,
+        filter: &SubjectFilter,
         range: SearchRange,
         count: u64,
-    ) -> Result<Plan, ReadError> {
+    ) -> Result<FilteredReadPlan, LogReadError> {
         let found = self.search(filter, range, count).await?;
-        Ok(Plan {
+        Ok(FilteredReadPlan {
             through: found.reached,
             indexes: found.indexes.map(VecDeque::from),
-            together: READ_TOGETHER,
+            coalesce_distance: COALESCE_DISTANCE,
         })
     }
 
@@ -102,12 +102,12 @@ impl OperationReader {
         &self,
         from: OperationIndex,
         to: OperationIndex,
-        filter: Option<&Filter>,
+        filter: Option<&SubjectFilter>,
         mut count: u64,
-        lane: Lane,
-    ) -> Result<OperationIndex, ReadError> {
+        lane: ReadBudgetLane,
+    ) -> Result<OperationIndex, LogReadError> {
         let Some(filter) = filter else {
-            return self.held_from(from.max((to + 1).saturating_sub(count)), None);
+            return self.first_readable_from(from.max((to + 1).saturating_sub(count)), None);
         };
         let held = self.log.dropped().borrow().index + 1;
         let floor = from.max(held).max(self.log.first_with_attributes());
@@ -116,7 +116,7 @@ impl OperationReader {
         let mut end = to + 1;
         let mut unknown = to + 1;
         while count > 0
-            && let Some(range) = SearchRange::new(floor, end - 1, Direction::Backward)
+            && let Some(range) = SearchRange::new(floor, end - 1, SearchDirection::Backward)
         {
             let descending = if unknown < end {
                 let last = end - 1;
@@ -138,18 +138,18 @@ impl OperationReader {
             }
         }
         if count > 0 && from <= to {
-            self.held_from(from, Some(filter))?;
+            self.first_readable_from(from, Some(filter))?;
         }
         Ok(start)
     }
 
     async fn scan_backward(
         &self,
-        filter: &Filter,
+        filter: &SubjectFilter,
         mut next: OperationIndex,
         last: OperationIndex,
-        lane: Lane,
-    ) -> Result<Vec<OperationIndex>, ReadError> {
+        lane: ReadBudgetLane,
+    ) -> Result<Vec<OperationIndex>, LogReadError> {
         let _share = self.share(lane).await;
         let mut indexes = Vec::new();
         while next <= last {
@@ -166,10 +166,15 @@ impl OperationReader {
         Ok(indexes)
     }
 
-    async fn search(&self, filter: &Filter, range: SearchRange, count: u64) -> Result<Found, ReadError> {
+    async fn search(
+        &self,
+        filter: &SubjectFilter,
+        range: SearchRange,
+        count: u64,
+    ) -> Result<IndexSearchResult, LogReadError> {
         let count = usize::try_from(count.min(SEARCHED_MAX)).expect("a few hundred");
         let found = self.index.search(filter, range, count).await;
-        found.map_err(|_| ReadError::Stopping)
+        found.map_err(|_| LogReadError::Stopping)
     }
 }
 
@@ -181,10 +186,10 @@ mod tests {
 
     /// The bytes of operations and the number of reads for 100 matches at this distance, among operations of this size.
     fn cost(distance: u64, bytes: usize) -> (usize, usize) {
-        let mut plan = Plan {
+        let mut plan = FilteredReadPlan {
             through: OperationIndex(100 * distance),
             indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
-            together: READ_TOGETHER,
+            coalesce_distance: COALESCE_DISTANCE,
         };
         let operation = LogOperation {
             index: OperationIndex(0),
@@ -197,7 +202,7 @@ mod tests {
         let mut next = OperationIndex(1);
         let mut total = 0;
         let mut reads = 0;
-        while let Some(piece) = plan.piece(next) {
+        while let Some(piece) = plan.next_range(next) {
             let asked = usize::try_from(piece.last.since(piece.first)).unwrap() + 1;
             let count = asked.min(piece.bytes_max / bytes).max(1);
             plan.fetched(&vec![operation.clone(); count]);

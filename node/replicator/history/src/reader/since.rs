@@ -7,7 +7,7 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
 
 use super::OperationReader;
-use crate::committed::ReadError;
+use crate::committed::LogReadError;
 
 impl OperationReader {
     /// Where a read begins that has both an index and a time. If the time may be that of a dropped operation, only the index counts: the
@@ -17,10 +17,10 @@ impl OperationReader {
         from: OperationIndex,
         time: UnixMicros,
         to: OperationIndex,
-    ) -> Result<OperationIndex, ReadError> {
+    ) -> Result<OperationIndex, LogReadError> {
         match self.first_since(time, to).await {
             Ok(first) => Ok(first.max(from)),
-            Err(ReadError::Dropped { .. }) => Ok(from),
+            Err(LogReadError::Dropped { .. }) => Ok(from),
             Err(failed) => Err(failed),
         }
     }
@@ -30,12 +30,12 @@ impl OperationReader {
         &self,
         mut index: OperationIndex,
         range: Range<OperationIndex>,
-    ) -> Result<Option<LogOperation>, ReadError> {
+    ) -> Result<Option<LogOperation>, LogReadError> {
         let mut before = index;
         let mut after = index;
         loop {
             let found = self.log.look_up(index).await;
-            let Err(ReadError::Damaged(damaged)) = &found else {
+            let Err(LogReadError::Damaged(damaged)) = &found else {
                 return found;
             };
             before = before.min(damaged.chunk.first - 1);
@@ -49,13 +49,13 @@ impl OperationReader {
 
     /// The first operation at or after `time`, up to the committed operation `to`; the one after `to` if there is none.
     ///
-    /// Fails with [`ReadError::Dropped`] if that may be an operation that was dropped. None of those that are kept is earlier than `time`
+    /// Fails with [`LogReadError::Dropped`] if that may be an operation that was dropped. None of those that are kept is earlier than `time`
     /// then.
     pub async fn first_since(
         &self,
         time: UnixMicros,
         to: OperationIndex,
-    ) -> Result<OperationIndex, ReadError> {
+    ) -> Result<OperationIndex, LogReadError> {
         let dropped = *self.log.dropped().borrow();
         // The operations from `high` on are not earlier than `time`. With `is_sure`, those before `low` are earlier.
         let mut low = dropped.index + 1;
@@ -75,8 +75,8 @@ impl OperationReader {
                         high = operation.index;
                     }
                 }
-                Ok(None) => return Err(ReadError::Stopping),
-                Err(ReadError::Dropped { first, .. }) if first > low => {
+                Ok(None) => return Err(LogReadError::Stopping),
+                Err(LogReadError::Dropped { first, .. }) if first > low => {
                     low = first;
                     is_sure = false;
                 }
@@ -86,7 +86,7 @@ impl OperationReader {
         if is_sure {
             Ok(low.min(to + 1))
         } else {
-            Err(ReadError::Dropped {
+            Err(LogReadError::Dropped {
                 from: low - 1,
                 first: low,
             })

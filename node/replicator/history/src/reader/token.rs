@@ -3,7 +3,7 @@
 //! know this format, because earlier versions send a token only for each message.
 //!
 //! A running hash would let a reader of some subjects test guesses about the others. So the tokens of such a reader have a time instead. An
-//! erasure keeps the times, so the cluster that it makes refuses all such tokens of its parent.
+//! erasure keeps the times, so the cluster that it makes rejects all such tokens of its parent.
 
 use std::fmt;
 
@@ -13,47 +13,47 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
-use crate::committed::ReadError;
-use crate::committed::{CommittedLog, Origin};
+use crate::committed::LogReadError;
+use crate::committed::{CommittedLog, LogOrigin};
 
 /// Begins a token with a running hash.
 const WITH_HASH: &str = "1.";
 /// Begins a token with a time.
 const WITH_TIME: &str = "2.";
 /// The time of an operation that has none, or that was dropped.
-const UNKNOWN: UnixMicros = UnixMicros(0);
-/// A cluster, an index and a proof follow the beginning.
+const UNKNOWN_TIME: UnixMicros = UnixMicros(0);
+/// A cluster, an index and a proof follow the prefix.
 const NUMBERS: usize = 3;
 /// The hex digits of each of these numbers.
 const DIGITS: usize = 16;
 
 /// A parsed token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Token {
+pub struct ParsedResumeToken {
     /// The cluster whose log was read.
     pub cluster: ClusterId,
     /// At least 1.
     pub index: OperationIndex,
-    proof: Proof,
+    proof: ResumeTokenProof,
 }
 
 /// The value that tells the operation of a token from another operation at the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Proof {
+enum ResumeTokenProof {
     RunningHash(u64),
     Time(UnixMicros),
 }
 
 /// Whether a reader gets the hashes of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hashes {
-    /// It may read all operations.
+pub enum HashVisibility {
+    /// The reader may read all operations.
     Shown,
-    /// It may read only some.
+    /// The reader may read only some operations.
     Hidden,
 }
 
-impl Hashes {
+impl HashVisibility {
     pub(super) fn apply(self, operation: &mut LoggedOperation) {
         if self == Self::Hidden {
             operation.running_hash = 0;
@@ -64,28 +64,28 @@ impl Hashes {
 
 /// The facts about an operation from which its token is made.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Seen {
+pub(super) struct ResumeTokenSource {
     pub(super) index: OperationIndex,
     running_hash: u64,
     time: UnixMicros,
 }
 
-impl Seen {
+impl ResumeTokenSource {
     pub(super) fn of(operation: &LogOperation) -> Self {
         Self {
             index: operation.index,
             running_hash: operation.running_hash,
-            time: operation.attributes.as_ref().map_or(UNKNOWN, |it| it.time),
+            time: operation.attributes.as_ref().map_or(UNKNOWN_TIME, |it| it.time),
         }
     }
 }
 
-impl fmt::Display for Token {
+impl fmt::Display for ParsedResumeToken {
     /// Watches need a token for each operation, and `{:016x}` takes several times as long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (beginning, proof) = match self.proof {
-            Proof::RunningHash(hash) => (WITH_HASH, hash),
-            Proof::Time(time) => (WITH_TIME, time.0),
+            ResumeTokenProof::RunningHash(hash) => (WITH_HASH, hash),
+            ResumeTokenProof::Time(time) => (WITH_TIME, time.0),
         };
         let mut text = [0; WITH_HASH.len() + NUMBERS * DIGITS];
         let (version, digits) = text.split_at_mut(WITH_HASH.len());
@@ -100,15 +100,15 @@ impl fmt::Display for Token {
     }
 }
 
-impl Token {
+impl ParsedResumeToken {
     /// The token that continues after this operation.
-    pub(super) fn after(last: Seen, cluster: ClusterId, hashes: Hashes) -> Self {
+    pub(super) fn after(last: ResumeTokenSource, cluster: ClusterId, hashes: HashVisibility) -> Self {
         Self {
             cluster,
             index: last.index,
             proof: match hashes {
-                Hashes::Shown => Proof::RunningHash(last.running_hash),
-                Hashes::Hidden => Proof::Time(last.time),
+                HashVisibility::Shown => ResumeTokenProof::RunningHash(last.running_hash),
+                HashVisibility::Hidden => ResumeTokenProof::Time(last.time),
             },
         }
     }
@@ -116,15 +116,15 @@ impl Token {
     /// The token as a reader without hashes may use it. Its hash is not compared, because the outcome would confirm a guess.
     #[must_use]
     pub fn without_hash(mut self) -> Self {
-        if let Proof::RunningHash(_) = self.proof {
-            self.proof = Proof::Time(UNKNOWN);
+        if let ResumeTokenProof::RunningHash(_) = self.proof {
+            self.proof = ResumeTokenProof::Time(UNKNOWN_TIME);
         }
         self
     }
 
     /// Parses the text of a client, which may be anything.
-    pub fn parse(text: &str) -> Result<Self, ReadError> {
-        Self::parsed(text).ok_or(ReadError::InvalidToken)
+    pub fn parse(text: &str) -> Result<Self, LogReadError> {
+        Self::parsed(text).ok_or(LogReadError::InvalidToken)
     }
 
     fn parsed(text: &str) -> Option<Self> {
@@ -141,15 +141,19 @@ impl Token {
             cluster: ClusterId::new(number(0)?)?,
             index: OperationIndex(number(1).filter(|index| (1..u64::MAX).contains(index))?),
             proof: match version {
-                WITH_HASH => Proof::RunningHash(number(2)?),
-                WITH_TIME => Proof::Time(UnixMicros(number(2)?)),
+                WITH_HASH => ResumeTokenProof::RunningHash(number(2)?),
+                WITH_TIME => ResumeTokenProof::Time(UnixMicros(number(2)?)),
                 _ => return None,
             },
         })
     }
 
     /// The token that continues with `next`, if the operation before it is committed here.
-    pub(super) async fn before(next: OperationIndex, log: &dyn CommittedLog, hashes: Hashes) -> Option<Self> {
+    pub(super) async fn before(
+        next: OperationIndex,
+        log: &dyn CommittedLog,
+        hashes: HashVisibility,
+    ) -> Option<Self> {
         let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
         let cluster = (*log.cluster().borrow())?;
         if index > *log.commit().borrow() {
@@ -169,78 +173,86 @@ impl Token {
     }
 
     /// Checks that the token belongs to this cluster.
-    pub async fn check_cluster_known(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
+    pub async fn check_cluster_known(&self, log: &dyn CommittedLog) -> Result<(), LogReadError> {
         let mut clusters = log.cluster();
         clusters
             .wait_for(Option::is_some)
             .await
-            .map_err(|_| ReadError::Stopping)?;
+            .map_err(|_| LogReadError::Stopping)?;
         self.check_cluster(&log.origin())
     }
 
     /// Checks that this log has the token's operation. Waits until that operation is committed.
-    pub async fn check(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
+    pub async fn check(&self, log: &dyn CommittedLog) -> Result<(), LogReadError> {
         self.check_cluster_known(log).await?;
         log.commit()
             .wait_for(|commit| *commit >= self.index)
             .await
-            .map_err(|_| ReadError::Stopping)?;
+            .map_err(|_| LogReadError::Stopping)?;
         // Meanwhile, the replicator may have joined a cluster that was recovered from its previous cluster.
         self.check_cluster(&log.origin())?;
         self.check_proof(look_up(log, self.index).await?)
     }
 
     /// A recovered cluster accepts tokens of its parent, up to the last operation that both share.
-    fn check_cluster(&self, here: &Origin) -> Result<(), ReadError> {
+    fn check_cluster(&self, here: &LogOrigin) -> Result<(), LogReadError> {
         let Some(ours) = here.cluster.filter(|ours| *ours != self.cluster) else {
             return Ok(());
         };
-        let may_hide_erasure = matches!(self.proof, Proof::Time(_)) && is_after_erasure(ours, self.cluster);
+        let may_hide_erasure =
+            matches!(self.proof, ResumeTokenProof::Time(_)) && is_after_erasure(ours, self.cluster);
         match here.parent.filter(|parent| parent.cluster == self.cluster) {
             Some(parent) if self.index <= parent.operation_index && !may_hide_erasure => Ok(()),
-            Some(_) => Err(ReadError::OtherPast(self.index)),
-            None if !here.is_known => Err(ReadError::UnknownOrigin),
-            None => Err(ReadError::WrongCluster {
+            Some(_) => Err(LogReadError::DivergedHistory(self.index)),
+            None if !here.is_known => Err(LogReadError::UnknownOrigin),
+            None => Err(LogReadError::WrongCluster {
                 theirs: self.cluster,
                 ours,
             }),
         }
     }
 
-    fn check_proof(&self, ours: Seen) -> Result<(), ReadError> {
+    fn check_proof(&self, ours: ResumeTokenSource) -> Result<(), LogReadError> {
         let is_same = match self.proof {
-            Proof::RunningHash(hash) => hash == ours.running_hash,
+            ResumeTokenProof::RunningHash(hash) => hash == ours.running_hash,
             // Without a time, the check of the cluster has to suffice.
-            Proof::Time(time) => time == ours.time || time == UNKNOWN || ours.time == UNKNOWN,
+            ResumeTokenProof::Time(time) => {
+                time == ours.time || time == UNKNOWN_TIME || ours.time == UNKNOWN_TIME
+            }
         };
         if is_same {
             Ok(())
         } else {
-            Err(ReadError::OtherPast(self.index))
+            Err(LogReadError::DivergedHistory(self.index))
         }
     }
 }
 
 /// The operation at a committed index, which may be the last dropped operation.
-async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<Seen, ReadError> {
+async fn look_up(log: &dyn CommittedLog, index: OperationIndex) -> Result<ResumeTokenSource, LogReadError> {
     let first = match log.look_up(index).await {
-        Err(ReadError::Dropped { first, .. }) => first,
-        found => return found?.as_ref().map(Seen::of).ok_or(ReadError::Stopping),
+        Err(LogReadError::Dropped { first, .. }) => first,
+        found => {
+            return found?
+                .as_ref()
+                .map(ResumeTokenSource::of)
+                .ok_or(LogReadError::Stopping);
+        }
     };
     let mut dropped = log.dropped();
     let is_published = |last: &OperationPosition| last.index.saturating_add(1) >= first;
     let last = *dropped
         .wait_for(is_published)
         .await
-        .map_err(|_| ReadError::Stopping)?;
+        .map_err(|_| LogReadError::Stopping)?;
     if last.index == index {
-        return Ok(Seen {
+        return Ok(ResumeTokenSource {
             index,
             running_hash: last.running_hash,
-            time: UNKNOWN,
+            time: UNKNOWN_TIME,
         });
     }
-    Err(ReadError::Dropped {
+    Err(LogReadError::Dropped {
         from: index.saturating_add(1),
         first: last.index.saturating_add(1),
     })
@@ -256,11 +268,11 @@ mod tests {
 
     use super::*;
 
-    fn token() -> Token {
-        Token {
+    fn token() -> ParsedResumeToken {
+        ParsedResumeToken {
             cluster: ClusterId::new(0xc1).unwrap(),
             index: OperationIndex(7),
-            proof: Proof::RunningHash(0x00ab_cdef),
+            proof: ResumeTokenProof::RunningHash(0x00ab_cdef),
         }
     }
 
@@ -269,7 +281,7 @@ mod tests {
     #[test]
     fn token_survives_a_round_trip() {
         assert_eq!(token().to_string(), TEXT);
-        assert_eq!(Token::parse(TEXT).unwrap(), token());
+        assert_eq!(ParsedResumeToken::parse(TEXT).unwrap(), token());
         assert_eq!(token().next(), OperationIndex(8));
     }
 
@@ -292,9 +304,9 @@ mod tests {
             TEXT.replacen("0000000000000007", "ffffffffffffffff", 1),
         ]);
         for text in others {
-            let refused = Status::from(Token::parse(&text).unwrap_err());
-            assert_eq!(refused.code(), Code::InvalidArgument);
-            assert!(refused.message().len() < 200, "{refused:?}");
+            let rejected = Status::from(ParsedResumeToken::parse(&text).unwrap_err());
+            assert_eq!(rejected.code(), Code::InvalidArgument);
+            assert!(rejected.message().len() < 200, "{rejected:?}");
         }
     }
 
@@ -312,7 +324,7 @@ mod tests {
             (token().without_hash(), erased, false),
             (token(), erased, true),
         ] {
-            let here = Origin {
+            let here = LogOrigin {
                 cluster: Some(cluster),
                 parent: Some(parent),
                 is_known: true,
@@ -327,8 +339,8 @@ mod tests {
 
     #[test]
     fn tokens_of_another_log_are_refused() {
-        let reason_of = |result: Result<(), ReadError>| {
-            result.map_err(|refused| reason_of(&refused.into()).unwrap_or_default())
+        let reason_of = |result: Result<(), LogReadError>| {
+            result.map_err(|rejected| reason_of(&rejected.into()).unwrap_or_default())
         };
         let parent = |cluster, index| {
             ClusterId::new(cluster).map(|cluster| Parent {
@@ -356,7 +368,7 @@ mod tests {
             ),
             (0xc2, parent(0xc1, OperationIndex(7)), true, Ok(())),
         ] {
-            let here = Origin {
+            let here = LogOrigin {
                 cluster: ClusterId::new(cluster),
                 parent,
                 is_known,
@@ -364,7 +376,7 @@ mod tests {
             let found = reason_of(token().check_cluster(&here));
             assert_eq!(found, expected.map_err(str::to_owned), "{here:?}");
         }
-        let with_time = Token::parse(&TEXT.replacen("1.", "2.", 1)).unwrap();
+        let with_time = ParsedResumeToken::parse(&TEXT.replacen("1.", "2.", 1)).unwrap();
         assert_eq!(with_time.without_hash().to_string()[2..], TEXT[2..]);
         for (token, running_hash, time, is_same) in [
             (token(), 0x00ab_cdef, 1, true),
@@ -374,7 +386,7 @@ mod tests {
             (with_time, 0x00ab_cdef, 1, false),
             (with_time, 0, 0, true),
         ] {
-            let ours = Seen {
+            let ours = ResumeTokenSource {
                 index: token.index,
                 running_hash,
                 time: UnixMicros(time),

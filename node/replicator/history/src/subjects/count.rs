@@ -4,43 +4,50 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::range::{Visitor, is_log_faster};
-use super::{Direction, Filter, GAP_OPERATIONS_MAX, Gap, SearchRange, Stopping, SubjectIndex, in_slot};
+use super::range::{MatchVisitor, is_log_faster};
+use super::{
+    GAP_OPERATIONS_MAX, IndexShutdownError, SearchDirection, SearchRange, SubjectFilter, SubjectIndex,
+    SubjectIndexGap, in_slot,
+};
 
 /// The result of a count, which may end before its range does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct MatchCountResult {
     /// The result describes the operations from the start of the range up to and including this.
     pub(crate) reached: OperationIndex,
-    /// `None`: only the log can tell, or it can tell sooner.
+    /// `None` if the caller has to read the log, because the index has a gap or would be slower.
     pub(crate) matches: Option<u64>,
 }
 
 /// Counts the matches within a range.
-struct Counter {
+struct MatchCounter {
     range: SearchRange,
     examined: u64,
-    /// `None` once it has given up.
+    /// `None` once the count is abandoned.
     matches: Option<u64>,
 }
 
 impl SubjectIndex {
     /// Counts the matches in the part of the index at the start of a range of committed operations.
-    pub(crate) async fn count(&self, filter: &Filter, range: SearchRange) -> Result<Counted, Stopping> {
+    pub(crate) async fn count(
+        &self,
+        filter: &SubjectFilter,
+        range: SearchRange,
+    ) -> Result<MatchCountResult, IndexShutdownError> {
         self.0.loaded().await?;
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
-        let counter = |range| Counter {
+        let counter = |range| MatchCounter {
             range,
             examined: 0,
             matches: Some(0),
         };
         let count = move || match shared.visit_part(filter.patterns(), range, counter) {
-            Ok(Counter { range, matches, .. }) => Counted {
+            Ok(MatchCounter { range, matches, .. }) => MatchCountResult {
                 reached: range.at(u64::MAX),
                 matches,
             },
-            Err(Gap { reached }) => Counted {
+            Err(SubjectIndexGap { reached }) => MatchCountResult {
                 reached,
                 matches: None,
             },
@@ -49,12 +56,13 @@ impl SubjectIndex {
     }
 }
 
-impl Visitor for Counter {
-    fn direction(&self) -> Direction {
+impl MatchVisitor for MatchCounter {
+    fn direction(&self) -> SearchDirection {
         self.range.direction
     }
 
-    /// Only the count of a short range gives up, because the log is read in short pieces, and each would begin with such an attempt.
+    /// Only the count of a short range is ever abandoned, because the log is read in short pieces, and each would begin with such an
+    /// attempt.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool {
         let operations = self.range.last - self.range.first;
         if operations < GAP_OPERATIONS_MAX && is_log_faster(self.examined, operations) {

@@ -9,40 +9,42 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use tokio_util::sync::CancellationToken;
 
-use super::format::{Coverage, Damaged, FileReader, Source, Writer};
-use super::table::Table;
+use super::format::{
+    IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
+};
+use super::table::SubjectMemtable;
 
 /// The name of a file continues with its first and last index. Like all files next to the log, it is moved aside with it.
 pub(crate) const NAME_PREFIX: &str = "subjects-";
 /// The extension of a file that is being written.
-const INCOMPLETE: &str = "new";
+const INCOMPLETE_EXTENSION: &str = "new";
 /// The index leaves this much of the volume to the log.
 const FREE_BYTES_MIN: u64 = 8 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// An open file. It can still be read after it was removed.
 #[derive(Debug)]
-pub(super) struct IndexFile {
+pub(super) struct SubjectIndexFile {
     pub(super) path: PathBuf,
-    pub(super) reader: FileReader<File>,
+    pub(super) reader: IndexFileReader<File>,
 }
 
 /// Why a file was not written.
 #[derive(Debug)]
-pub(super) enum NotWritten {
+pub(super) enum IndexFileWriteError {
     Output(io::Error),
     /// A file that was to be merged.
-    Input(Arc<IndexFile>, Damaged),
+    Input(Arc<SubjectIndexFile>, IndexFileReadError),
     Stopping,
 }
 
-impl From<io::Error> for NotWritten {
+impl From<io::Error> for IndexFileWriteError {
     fn from(error: io::Error) -> Self {
         Self::Output(error)
     }
 }
 
-impl Source for File {
+impl IndexByteSource for File {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.read_exact_at(buffer, offset)
     }
@@ -55,7 +57,12 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) && entry.file_type()?.is_file() {
             match entry.path() {
-                path if path.extension().is_some_and(|extension| extension == INCOMPLETE) => remove(&path),
+                path if path
+                    .extension()
+                    .is_some_and(|extension| extension == INCOMPLETE_EXTENSION) =>
+                {
+                    remove(&path)
+                }
                 path => paths.push(path),
             }
         }
@@ -68,23 +75,23 @@ pub(super) fn remove(path: &Path) {
     let _ = fs::remove_file(path);
 }
 
-impl IndexFile {
-    pub(super) fn open(path: &Path) -> Result<Self, Damaged> {
+impl SubjectIndexFile {
+    pub(super) fn open(path: &Path) -> Result<Self, IndexFileReadError> {
         let file = File::open(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self {
             path: path.to_owned(),
-            reader: FileReader::open(file, bytes)?,
+            reader: IndexFileReader::open(file, bytes)?,
         })
     }
 
     /// Writes a table, without an fsync: if a crash damages the file, it is soon rebuilt.
-    pub(super) fn of_table(directory: &Path, table: &Table) -> Result<Self, NotWritten> {
+    pub(super) fn of_table(directory: &Path, table: &SubjectMemtable) -> Result<Self, IndexFileWriteError> {
         let first = table.first;
         let last = table.last;
-        let coverage = Coverage { first, last };
+        let coverage = IndexFileCoverage { first, last };
         create(directory, coverage, table.bytes() as u64, |out| {
-            let mut writer = Writer::new(out, coverage, table.subjects());
+            let mut writer = IndexFileWriter::new(out, coverage, table.subjects());
             for (subject, entry) in table.entries() {
                 writer.add(subject, entry.index, entry.time)?;
             }
@@ -98,15 +105,15 @@ impl IndexFile {
         files: &[Arc<Self>],
         first: OperationIndex,
         stopping: &CancellationToken,
-    ) -> Result<Self, NotWritten> {
+    ) -> Result<Self, IndexFileWriteError> {
         let last = files.last().expect("there is a file").reader.coverage().last;
-        let coverage = Coverage { first, last };
+        let coverage = IndexFileCoverage { first, last };
         let bytes = files.iter().map(|file| file.reader.bytes()).sum();
         let subjects = files.iter().map(|file| file.reader.subjects());
         let subjects = subjects.fold(0, u64::saturating_add);
-        let damaged = |at: usize| move |why| NotWritten::Input(Arc::clone(&files[at]), why);
+        let damaged = |at: usize| move |why| IndexFileWriteError::Input(Arc::clone(&files[at]), why);
         create(directory, coverage, bytes, |out| {
-            let mut writer = Writer::new(out, coverage, subjects);
+            let mut writer = IndexFileWriter::new(out, coverage, subjects);
             let mut inputs = Vec::new();
             for (at, file) in files.iter().enumerate() {
                 inputs.push(file.reader.entries().map_err(damaged(at))?);
@@ -120,7 +127,7 @@ impl IndexFile {
                 }
                 inputs[at].advance().map_err(damaged(at))?;
                 if count.is_multiple_of(4_096) && stopping.is_cancelled() {
-                    return Err(NotWritten::Stopping);
+                    return Err(IndexFileWriteError::Stopping);
                 }
             }
             // The files that it replaces are removed next, and may describe a long history.
@@ -134,24 +141,24 @@ impl IndexFile {
 /// Creates a file of up to about `bytes`. It gets its name when it is complete.
 fn create(
     directory: &Path,
-    Coverage { first, last }: Coverage,
+    IndexFileCoverage { first, last }: IndexFileCoverage,
     bytes: u64,
-    write: impl FnOnce(BufWriter<File>) -> Result<File, NotWritten>,
-) -> Result<IndexFile, NotWritten> {
+    write: impl FnOnce(BufWriter<File>) -> Result<File, IndexFileWriteError>,
+) -> Result<SubjectIndexFile, IndexFileWriteError> {
     let volume = rustix::fs::statvfs(directory).map_err(io::Error::from)?;
     if volume.f_bavail.saturating_mul(volume.f_frsize) < bytes.saturating_add(FREE_BYTES_MIN) {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "the volume is almost full").into());
     }
     let path = directory.join(format!("{NAME_PREFIX}{:016x}-{:016x}", first.0, last.index.0));
-    let incomplete = path.with_extension(INCOMPLETE);
+    let incomplete = path.with_extension(INCOMPLETE_EXTENSION);
     let complete = || {
         write(BufWriter::with_capacity(BUFFER_BYTES, File::create(&incomplete)?))?;
         fs::rename(&incomplete, &path)?;
-        IndexFile::open(&path).map_err(|damaged| io::Error::other(damaged).into())
+        SubjectIndexFile::open(&path).map_err(|damaged| io::Error::other(damaged).into())
     };
     complete().inspect_err(|_| remove(&incomplete))
 }
 
-fn written(writer: Writer<BufWriter<File>>) -> io::Result<File> {
+fn written(writer: IndexFileWriter<BufWriter<File>>) -> io::Result<File> {
     writer.finish()?.into_inner().map_err(IntoInnerError::into_error)
 }

@@ -7,7 +7,7 @@ use raftlog_proto::FILTERS_MAX;
 use raftlog_replicate_log::erasure::ErasureSelection;
 use thiserror::Error;
 
-/// Why a filter is refused. The messages do not quote the client's subjects.
+/// Why a filter is rejected. The messages do not quote the client's subjects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InvalidFilter {
     /// The number of subjects and prefixes, which is above the limit.
@@ -23,12 +23,12 @@ pub enum InvalidFilter {
 
 /// A subject, or a prefix of subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Pattern {
+pub(super) struct SubjectPattern {
     pub(super) text: Arc<[u8]>,
     pub(super) is_prefix: bool,
 }
 
-impl Pattern {
+impl SubjectPattern {
     pub(super) fn subject(text: &str) -> Self {
         Self {
             text: text.as_bytes().into(),
@@ -55,9 +55,9 @@ impl Pattern {
 
 /// At least one pattern. They ascend, and no subject matches two of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Filter(Arc<[Pattern]>);
+pub struct SubjectFilter(Arc<[SubjectPattern]>);
 
-impl Filter {
+impl SubjectFilter {
     /// `None` if there are neither subjects nor prefixes.
     pub fn new(subjects: &[String], prefixes: &[String]) -> Result<Option<Self>, InvalidFilter> {
         match subjects.len() + prefixes.len() {
@@ -85,17 +85,17 @@ impl Filter {
         subjects: impl Iterator<Item = &'a String>,
         prefixes: impl Iterator<Item = &'a String>,
     ) -> Self {
-        let mut patterns: Vec<_> = prefixes.map(|text| Pattern::prefix(text)).collect();
-        patterns.extend(subjects.map(|text| Pattern::subject(text)));
+        let mut patterns: Vec<_> = prefixes.map(|text| SubjectPattern::prefix(text)).collect();
+        patterns.extend(subjects.map(|text| SubjectPattern::subject(text)));
         // The sort is stable, so a prefix stays before the subject with the same text.
         patterns.sort_by(|one, other| one.text.cmp(&other.text));
         patterns.dedup_by(|later, kept| kept.matches(&later.text));
         Self(patterns.into())
     }
 
-    /// Every subject. An index has no empty subjects, but [`Filter::matches`] accepts them.
+    /// Every subject. An index has no empty subjects, but [`SubjectFilter::matches`] accepts them.
     pub(crate) fn any_subject() -> Self {
-        Self([Pattern::prefix("")].into())
+        Self([SubjectPattern::prefix("")].into())
     }
 
     /// Whether this is one of the subjects, or has one of the prefixes.
@@ -106,7 +106,7 @@ impl Filter {
             .is_some_and(|pattern| pattern.matches(subject))
     }
 
-    pub(super) fn patterns(&self) -> &[Pattern] {
+    pub(super) fn patterns(&self) -> &[SubjectPattern] {
         &self.0
     }
 }

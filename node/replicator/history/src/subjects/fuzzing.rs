@@ -5,16 +5,18 @@ use std::io;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::filter::Pattern;
-use super::format::{Coverage, Damaged, FileReader, Source, Writer};
-use super::page::Page;
-use super::range::{Direction, Nearest, SearchRange};
+use super::filter::SubjectPattern;
+use super::format::{
+    IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
+};
+use super::page::SubjectListPage;
+use super::range::{NearestMatchCollector, SearchDirection, SearchRange};
 use raftlog_replicate_log::OperationPosition;
 
 /// A file whose checksums count as correct.
-struct Unchecked<'a>(&'a [u8]);
+struct ChecksumlessSource<'a>(&'a [u8]);
 
-impl Source for Unchecked<'_> {
+impl IndexByteSource for ChecksumlessSource<'_> {
     const HAS_CHECKSUMS: bool = false;
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -23,7 +25,7 @@ impl Source for Unchecked<'_> {
     }
 }
 
-/// Opens a file of the subject index, searches and lists it, and goes through all its entries. Returns their number; `None` if it is refused.
+/// Opens a file of the subject index, searches and lists it, and goes through all its entries. Returns their number; `None` if it is rejected.
 pub fn subject_file(bytes: &[u8]) -> Option<usize> {
     read(bytes).ok()
 }
@@ -35,7 +37,7 @@ pub fn subject_file_seed(operations: u16) -> Vec<u8> {
         ..OperationPosition::default()
     };
     let first = OperationIndex(1);
-    let mut writer = Writer::new(Vec::new(), Coverage { first, last }, 1);
+    let mut writer = IndexFileWriter::new(Vec::new(), IndexFileCoverage { first, last }, 1);
     for number in 0..u64::from(operations) {
         let subject = format!("orders/{:05}", number / 3);
         writer
@@ -45,19 +47,22 @@ pub fn subject_file_seed(operations: u16) -> Vec<u8> {
     writer.finish().expect("memory takes it")
 }
 
-fn read(bytes: &[u8]) -> Result<usize, Damaged> {
-    let reader = FileReader::open(Unchecked(bytes), bytes.len() as u64)?;
-    let Coverage { first, last } = reader.coverage();
-    for direction in [Direction::Forward, Direction::Backward] {
+fn read(bytes: &[u8]) -> Result<usize, IndexFileReadError> {
+    let reader = IndexFileReader::open(ChecksumlessSource(bytes), bytes.len() as u64)?;
+    let IndexFileCoverage { first, last } = reader.coverage();
+    for direction in [SearchDirection::Forward, SearchDirection::Backward] {
         let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");
-        for pattern in [Pattern::subject("orders/00001"), Pattern::prefix("o")] {
-            let mut nearest = Nearest::new(range, 3);
+        for pattern in [
+            SubjectPattern::subject("orders/00001"),
+            SubjectPattern::prefix("o"),
+        ] {
+            let mut nearest = NearestMatchCollector::new(range, 3);
             reader.search(&pattern, &mut nearest)?;
-            let found = nearest.found().indexes.unwrap_or_default();
+            let found = nearest.into_result().indexes.unwrap_or_default();
             assert!(found.iter().all(|index| (first..=last.index).contains(index)));
         }
     }
-    let mut page = Page::new("o", "orders/00001", 3, first..=last.index);
+    let mut page = SubjectListPage::new("o", "orders/00001", 3, first..=last.index);
     reader.list(&mut page)?;
     assert!(page.subjects.len() <= 3);
     let mut entries = reader.entries()?;

@@ -1,39 +1,41 @@
 //! Lists subjects in byte order, each with its latest operation within a range of the log.
 //!
-//! Every part of the index offers its subjects to one [`Page`], from the start of the page until it is beyond its end. So the cost depends
+//! Every part of the index offers its subjects to one [`SubjectListPage`], from the start of the page until it is beyond its end. So the cost depends
 //! on the size of the page and on the number of parts, and not on how many subjects or operations they have.
 
-use super::page::Page;
-use super::parts::{Located, Part};
-use super::{NotLookedUp, Shared, SubjectIndex};
+use super::page::SubjectListPage;
+use super::parts::{IndexPartLocation, SubjectIndexPart};
+use super::{SubjectIndex, SubjectIndexInner, SubjectLookupError};
 
 impl SubjectIndex {
     /// Fills an empty page, whose operations are committed.
-    pub(crate) async fn list(&self, page: Page) -> Result<Page, NotLookedUp> {
+    pub(crate) async fn list(&self, page: SubjectListPage) -> Result<SubjectListPage, SubjectLookupError> {
         let through = *page.operations.end();
-        let list = move |shared: &Shared| shared.list(page.clone());
+        let list = move |shared: &SubjectIndexInner| shared.list(page.clone());
         self.without_gaps(&self.0.searches, through, list).await
     }
 }
 
-impl Shared {
+impl SubjectIndexInner {
     /// `None` if the page depends on a gap. The oldest part comes first: it is the largest, so it sets an early end for the others.
-    fn list(&self, mut page: Page) -> Option<Page> {
+    fn list(&self, mut page: SubjectListPage) -> Option<SubjectListPage> {
         let mut next = *page.operations.start();
         while page.operations.contains(&next) {
             let part = match self.parts().locate(next) {
-                Located::Head(table) => {
+                IndexPartLocation::Head(table) => {
                     table.list(&mut page);
                     break;
                 }
-                Located::Gap(..) => return None,
-                Located::Sealed(part) => part,
+                IndexPartLocation::Gap(..) => return None,
+                IndexPartLocation::Sealed(part) => part,
             };
             match &part {
-                Part::Table(table) => table.list(&mut page),
-                Part::File(file) => {
+                SubjectIndexPart::Table(table) => table.list(&mut page),
+                SubjectIndexPart::File(file) => {
                     let listed = file.reader.list(&mut page);
-                    listed.map_err(|damaged| self.damaged(file, &damaged)).ok()?;
+                    listed
+                        .map_err(|damaged| self.remove_damaged(file, &damaged))
+                        .ok()?;
                 }
             }
             next = part.last() + 1;

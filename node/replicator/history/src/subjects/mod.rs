@@ -7,8 +7,9 @@
 //! The table that takes new operations is the **head**. All other tables and the files are **sealed**, and each is a **part**.
 //!
 //! The index is derived from the log, and each of its parts says which operations it describes. Operations that no part describes are a
-//! **gap**: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
-//! such, and never as the absence of a subject. Reads then go through the log itself, lookups and lists wait, and `upkeep` fills the gap.
+//! **gap**: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap
+//! as such, and never as the absence of a subject. Reads then go through the log itself, lookups and lists wait, and `maintenance` fills
+//! the gap.
 //!
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
@@ -19,6 +20,7 @@ mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod list;
+mod maintenance;
 mod page;
 mod parts;
 mod range;
@@ -26,7 +28,6 @@ mod subscriptions;
 mod table;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -43,18 +44,18 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::committed::CommittedLog;
-use files::IndexFile;
-use filter::Pattern;
-use format::Damaged;
-use parts::{Located, Part, Parts};
-use range::{Nearest, Visitor};
-use subscriptions::Subscriptions;
+use files::SubjectIndexFile;
+use filter::SubjectPattern;
+use format::IndexFileReadError;
+use parts::{IndexPartLocation, SubjectIndexPart, SubjectIndexParts};
+use range::{MatchVisitor, NearestMatchCollector};
+use subscriptions::SubjectSubscriptions;
 
-pub use filter::{Filter, InvalidFilter};
-pub(crate) use page::{Latest, Page};
-pub(crate) use range::{Direction, Found, SearchRange};
-pub(crate) use subscriptions::{News, Subscription};
-pub use table::Limits;
+pub use filter::{InvalidFilter, SubjectFilter};
+pub(crate) use page::{LatestSubjectOperation, SubjectListPage};
+pub(crate) use range::{IndexSearchResult, SearchDirection, SearchRange};
+pub(crate) use subscriptions::{SubjectSubscriptionHandle, SubscriptionUpdate};
+pub use table::MemtableLimits;
 
 /// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
 const SEARCHES_MAX: usize = 4;
@@ -66,7 +67,7 @@ const GAP_OPERATIONS_MAX: u64 = 16_384;
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct SubjectIndexMetrics {
         /// Files of the index of subjects
         files: Gauge = "raftlog_replicator_subject_index_files",
         /// Size of the files of the index of subjects
@@ -86,36 +87,36 @@ raftlog_metrics::declare! {
     }
 }
 
-/// Clones share the index.
+/// A handle of the subject index. Clones share the index.
 #[derive(Debug, Clone)]
-pub struct SubjectIndex(Arc<Shared>);
+pub struct SubjectIndex(Arc<SubjectIndexInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct SubjectIndexInner {
     node: NodeNumber,
     directory: PathBuf,
-    limits: Limits,
+    limits: MemtableLimits,
     log: Box<dyn CommittedLog>,
     stopping: CancellationToken,
-    parts: RwLock<Parts>,
+    parts: RwLock<SubjectIndexParts>,
     /// False until the files of earlier processes are open. From then on, it announces every change of the sealed parts.
     loaded: watch::Sender<bool>,
     /// The last operation of the head.
     indexed: watch::Sender<OperationIndex>,
     /// Cancelled when the index is first needed.
     needed: CancellationToken,
-    subscriptions: Subscriptions,
+    subscriptions: SubjectSubscriptions,
     searches: Arc<Semaphore>,
     /// Lookups have their own slots, so that reads do not delay appends.
     lookups: Arc<Semaphore>,
     /// Counts have their own slots, because a count may go through a whole file.
     counts: Arc<Semaphore>,
-    metrics: Metrics,
+    metrics: SubjectIndexMetrics,
 }
 
-/// The answer to a lookup.
+/// The response to a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LookedUp {
+pub struct SubjectLookupResult {
     /// For each subject, its last operation among those that were searched, if that is above the given index.
     pub last_indexes: Vec<Option<OperationIndex>>,
     /// All operations from here to `through` were searched. Earlier operations were dropped.
@@ -124,33 +125,33 @@ pub struct LookedUp {
     pub through: OperationIndex,
 }
 
-/// Why a lookup has no answer.
+/// Why a lookup has no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotLookedUp {
+pub enum SubjectLookupError {
     /// The operations were not committed, or not indexed, in time.
-    Late,
+    TimedOut,
     /// The process is shutting down.
     Stopping,
 }
 
 /// The process is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stopping;
+pub(crate) struct IndexShutdownError;
 
-/// Only the log can tell about the operations from the start of a range to `reached`.
-struct Gap {
+/// The index lacks the operations from the start of a range to `reached`, so they have to be read from the log.
+struct SubjectIndexGap {
     reached: OperationIndex,
 }
 
 /// The settings and the state with which an index starts.
 #[derive(Debug)]
-pub struct IndexSetup {
+pub struct SubjectIndexConfig {
     /// The number of the node, for log lines.
     pub node: NodeNumber,
     /// The directory for the files.
     pub directory: PathBuf,
     /// When a table is full.
-    pub limits: Limits,
+    pub limits: MemtableLimits,
     /// The last operation that earlier processes have committed.
     pub commit: OperationPosition,
     /// The last operation that they have left in the log.
@@ -161,24 +162,24 @@ pub struct IndexSetup {
 
 impl SubjectIndex {
     /// The index of `log`, which must not have committed anything in this process yet, and the work that keeps it up to date.
-    pub fn open(log: Box<dyn CommittedLog>, setup: IndexSetup) -> (Self, impl Future<Output = ()>) {
-        let shared = Arc::new(Shared {
+    pub fn open(log: Box<dyn CommittedLog>, setup: SubjectIndexConfig) -> (Self, impl Future<Output = ()>) {
+        let shared = Arc::new(SubjectIndexInner {
             node: setup.node,
             directory: setup.directory,
             limits: setup.limits,
             log,
             stopping: setup.stopping,
-            parts: RwLock::new(Parts::after(setup.commit)),
+            parts: RwLock::new(SubjectIndexParts::after(setup.commit)),
             loaded: watch::Sender::new(false),
             indexed: watch::Sender::new(setup.commit.index),
             needed: CancellationToken::new(),
-            subscriptions: Subscriptions::after(setup.commit.index),
+            subscriptions: SubjectSubscriptions::after(setup.commit.index),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
             counts: Arc::new(Semaphore::new(COUNTS_MAX)),
-            metrics: Metrics::default(),
+            metrics: SubjectIndexMetrics::default(),
         });
-        (Self(Arc::clone(&shared)), shared.keep_up(setup.last))
+        (Self(Arc::clone(&shared)), shared.maintain(setup.last))
     }
 
     /// Adds the metrics of the index.
@@ -189,10 +190,10 @@ impl SubjectIndex {
     /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
     pub(crate) async fn search(
         &self,
-        filter: &Filter,
+        filter: &SubjectFilter,
         range: SearchRange,
         count: usize,
-    ) -> Result<Found, Stopping> {
+    ) -> Result<IndexSearchResult, IndexShutdownError> {
         self.0.loaded().await?;
         let shared = Arc::clone(&self.0);
         let filter = filter.clone();
@@ -208,19 +209,19 @@ impl SubjectIndex {
         &self,
         subjects: &[(&str, OperationIndex)],
         through: OperationIndex,
-    ) -> Result<LookedUp, NotLookedUp> {
+    ) -> Result<SubjectLookupResult, SubjectLookupError> {
         let patterns = subjects.iter();
         let patterns: Arc<[_]> = patterns
-            .map(|(subject, since)| (Pattern::subject(subject), *since))
+            .map(|(subject, since)| (SubjectPattern::subject(subject), *since))
             .collect();
         let count = patterns.len() as u64;
         self.0.metrics.lookups.inc_by(count);
-        let look_up = move |shared: &Shared| shared.look_up(&patterns);
-        let answer = self.without_gaps(&self.0.lookups, through, look_up).await;
-        if answer == Err(NotLookedUp::Late) {
+        let look_up = move |shared: &SubjectIndexInner| shared.look_up(&patterns);
+        let response = self.without_gaps(&self.0.lookups, through, look_up).await;
+        if response == Err(SubjectLookupError::TimedOut) {
             self.0.metrics.lookups_late.inc_by(count);
         }
-        answer
+        response
     }
 
     /// Runs work on a thread, once the operations up to `through` are indexed. If it meets a gap, it returns `None`, and runs again after
@@ -229,52 +230,58 @@ impl SubjectIndex {
         &self,
         slots: &Arc<Semaphore>,
         through: OperationIndex,
-        work: impl Fn(&Shared) -> Option<T> + Send + Sync + 'static,
-    ) -> Result<T, NotLookedUp> {
+        work: impl Fn(&SubjectIndexInner) -> Option<T> + Send + Sync + 'static,
+    ) -> Result<T, SubjectLookupError> {
         let work = Arc::new(work);
-        let answer = async {
+        let response = async {
             let mut changes = self.0.loaded().await?;
             let mut indexed = self.0.indexed.subscribe();
             indexed
                 .wait_for(|last| *last >= through)
                 .await
-                .map_err(|_| Stopping)?;
+                .map_err(|_| IndexShutdownError)?;
             loop {
                 let shared = Arc::clone(&self.0);
                 let work = Arc::clone(&work);
-                if let Some(answer) = in_slot(slots, move || work(&shared)).await? {
-                    return Ok(answer);
+                if let Some(response) = in_slot(slots, move || work(&shared)).await? {
+                    return Ok(response);
                 }
-                changes.changed().await.map_err(|_| Stopping)?;
+                changes.changed().await.map_err(|_| IndexShutdownError)?;
             }
         };
-        let answer = timeout(LOOKUP_MAX, answer).await.map_err(|_| NotLookedUp::Late)?;
-        answer.map_err(|Stopping| NotLookedUp::Stopping)
+        let response = timeout(LOOKUP_MAX, response)
+            .await
+            .map_err(|_| SubjectLookupError::TimedOut)?;
+        response.map_err(|IndexShutdownError| SubjectLookupError::Stopping)
     }
 
     /// Subscribes to the matches among the operations that are indexed from now on.
-    pub(crate) fn subscribe(&self, filter: Filter) -> Subscription {
+    pub(crate) fn subscribe(&self, filter: SubjectFilter) -> SubjectSubscriptionHandle {
         self.0.needed.cancel();
         self.0.subscriptions.subscribe(filter)
     }
 }
 
-impl Shared {
+impl SubjectIndexInner {
     /// Waits until searches can begin, and returns the changes of the parts from then on.
-    async fn loaded(&self) -> Result<watch::Receiver<bool>, Stopping> {
+    async fn loaded(&self) -> Result<watch::Receiver<bool>, IndexShutdownError> {
         self.needed.cancel();
         let mut loaded = self.loaded.subscribe();
-        loaded.wait_for(|loaded| *loaded).await.map_err(|_| Stopping)?;
+        loaded
+            .wait_for(|loaded| *loaded)
+            .await
+            .map_err(|_| IndexShutdownError)?;
         Ok(loaded)
     }
 
-    /// `None` if an answer depends on a gap.
-    fn look_up(&self, patterns: &[(Pattern, OperationIndex)]) -> Option<LookedUp> {
+    /// `None` if a response depends on a gap.
+    fn look_up(&self, patterns: &[(SubjectPattern, OperationIndex)]) -> Option<SubjectLookupResult> {
         let through = *self.indexed.borrow();
         let dropped = self.dropped();
-        let last_of = |(pattern, since): &(Pattern, OperationIndex)| {
+        let last_of = |(pattern, since): &(SubjectPattern, OperationIndex)| {
             let first = dropped.max(*since).checked_add(1);
-            let Some(range) = first.and_then(|first| SearchRange::new(first, through, Direction::Backward))
+            let Some(range) =
+                first.and_then(|first| SearchRange::new(first, through, SearchDirection::Backward))
             else {
                 return Some(None);
             };
@@ -282,7 +289,7 @@ impl Shared {
             let last = found.indexes?.pop();
             (last.is_some() || found.reached == range.first).then_some(last)
         };
-        Some(LookedUp {
+        Some(SubjectLookupResult {
             last_indexes: patterns.iter().map(last_of).collect::<Option<_>>()?,
             first: dropped + 1,
             through: through.max(dropped),
@@ -290,11 +297,11 @@ impl Shared {
     }
 
     /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap.
-    fn search(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
+    fn search(&self, patterns: &[SubjectPattern], range: SearchRange, count: usize) -> IndexSearchResult {
         let mut all = self.search_part(patterns, range, count);
         while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
             && let Some(rest) = range.beyond(all.reached)
-            && let Found {
+            && let IndexSearchResult {
                 reached,
                 indexes: Some(more),
             } = self.search_part(patterns, rest, count - indexes.len())
@@ -306,10 +313,15 @@ impl Shared {
     }
 
     /// Searches the part at the start of the range.
-    fn search_part(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
-        match self.visit_part(patterns, range, |part| Nearest::new(part, count)) {
-            Ok(nearest) => nearest.found(),
-            Err(Gap { reached }) => Found {
+    fn search_part(
+        &self,
+        patterns: &[SubjectPattern],
+        range: SearchRange,
+        count: usize,
+    ) -> IndexSearchResult {
+        match self.visit_part(patterns, range, |part| NearestMatchCollector::new(part, count)) {
+            Ok(nearest) => nearest.into_result(),
+            Err(SubjectIndexGap { reached }) => IndexSearchResult {
                 reached,
                 indexes: None,
             },
@@ -317,31 +329,31 @@ impl Shared {
     }
 
     /// Offers the matches of the part at the start of the range to a visitor, which is made for the range within that part.
-    fn visit_part<V: Visitor>(
+    fn visit_part<V: MatchVisitor>(
         &self,
-        patterns: &[Pattern],
+        patterns: &[SubjectPattern],
         range: SearchRange,
         visitor: impl Fn(SearchRange) -> V,
-    ) -> Result<V, Gap> {
+    ) -> Result<V, SubjectIndexGap> {
         let within = |first, last| range.within(first, last).expect("the part is in the range");
-        let in_table = |table: &table::Table| {
+        let in_table = |table: &table::SubjectMemtable| {
             let mut visitor = visitor(within(table.first, table.last.index));
             for pattern in patterns {
                 table.search(pattern, &mut visitor);
             }
             Ok(visitor)
         };
-        let gap = |first, last| Gap {
+        let gap = |first, last| SubjectIndexGap {
             reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
         };
         let part = match self.parts().locate(range.at(0)) {
-            Located::Head(table) => return in_table(table),
-            Located::Gap(first, last) => return Err(gap(first, last)),
-            Located::Sealed(part) => part,
+            IndexPartLocation::Head(table) => return in_table(table),
+            IndexPartLocation::Gap(first, last) => return Err(gap(first, last)),
+            IndexPartLocation::Sealed(part) => part,
         };
         let file = match &part {
-            Part::Table(table) => return in_table(table),
-            Part::File(file) => file,
+            SubjectIndexPart::Table(table) => return in_table(table),
+            SubjectIndexPart::File(file) => file,
         };
         let mut visitor = visitor(within(part.first(), part.last()));
         match patterns
@@ -350,16 +362,19 @@ impl Shared {
         {
             Ok(()) => Ok(visitor),
             Err(damaged) => {
-                self.damaged(file, &damaged);
+                self.remove_damaged(file, &damaged);
                 Err(gap(part.first(), part.last()))
             }
         }
     }
 
     /// Leaves a gap in place of a file.
-    fn damaged(&self, file: &Arc<IndexFile>, why: &Damaged) {
+    fn remove_damaged(&self, file: &Arc<SubjectIndexFile>, why: &IndexFileReadError) {
         // The file is removed before the gap is announced, because the file that fills the gap may get the same name.
-        if self.parts_mut().remove(&[Part::File(Arc::clone(file))]) {
+        if self
+            .parts_mut()
+            .remove(&[SubjectIndexPart::File(Arc::clone(file))])
+        {
             self.discard(&file.path, why);
             self.announce();
         }
@@ -396,21 +411,24 @@ impl Shared {
         self.log.dropped().borrow().index
     }
 
-    fn parts(&self) -> RwLockReadGuard<'_, Parts> {
+    fn parts(&self) -> RwLockReadGuard<'_, SubjectIndexParts> {
         self.parts.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn parts_mut(&self) -> RwLockWriteGuard<'_, Parts> {
+    fn parts_mut(&self) -> RwLockWriteGuard<'_, SubjectIndexParts> {
         self.parts.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Runs work on a thread, once it has a slot. It keeps the slot even if its caller gives up.
+/// Runs work on a thread, once it has a slot. It keeps the slot even if its caller is cancelled.
 async fn in_slot<T: Send + 'static>(
     slots: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Stopping> {
-    let slot = Arc::clone(slots).acquire_owned().await.map_err(|_| Stopping)?;
+) -> Result<T, IndexShutdownError> {
+    let slot = Arc::clone(slots)
+        .acquire_owned()
+        .await
+        .map_err(|_| IndexShutdownError)?;
     blocking(move || {
         let _slot = slot;
         work()
@@ -418,10 +436,12 @@ async fn in_slot<T: Send + 'static>(
     .await
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stopping> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, IndexShutdownError> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
-        Err(_) => Stopping,
+        Err(_) => IndexShutdownError,
     })
 }

@@ -8,27 +8,27 @@ use raftlog_time::UnixMicros;
 
 /// The latest operation of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Latest {
+pub(crate) struct LatestSubjectOperation {
     pub(crate) index: OperationIndex,
-    /// `None` if only the log can tell.
+    /// `None` if the time has to be read from the log.
     pub(crate) time: Option<UnixMicros>,
 }
 
 /// The first subjects with a prefix that come after a text.
 #[derive(Debug, Clone)]
-pub(crate) struct Page {
+pub(crate) struct SubjectListPage {
     prefix: Vec<u8>,
     after: Vec<u8>,
     pub(super) limit: usize,
     /// Only these operations count.
     pub(super) operations: RangeInclusive<OperationIndex>,
     /// At most `limit`, and none after `end`.
-    pub(crate) subjects: BTreeMap<Vec<u8>, Latest>,
+    pub(crate) subjects: BTreeMap<Vec<u8>, LatestSubjectOperation>,
     /// Set if the list may go on after this subject, which is above `after` and has the prefix. It only decreases.
     pub(crate) end: Option<Vec<u8>>,
 }
 
-impl Page {
+impl SubjectListPage {
     pub(crate) fn new(
         prefix: &str,
         after: &str,
@@ -61,7 +61,7 @@ impl Page {
     }
 
     /// Takes an operation of a subject. The subject must not be one that the page [begins after](Self::begins_after).
-    pub(super) fn offer(&mut self, subject: &[u8], latest: Latest) {
+    pub(super) fn offer(&mut self, subject: &[u8], latest: LatestSubjectOperation) {
         if !self.operations.contains(&latest.index) || self.ends_before(subject) {
             return;
         }

@@ -6,25 +6,25 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::OperationPosition;
 
-use super::files::IndexFile;
-use super::table::Table;
+use super::files::SubjectIndexFile;
+use super::table::SubjectMemtable;
 
 /// A merge takes at least this many files, and at most that many.
-const MERGED: std::ops::RangeInclusive<usize> = 4..=32;
+const FILES_PER_MERGE: std::ops::RangeInclusive<usize> = 4..=32;
 /// The result of a merge is at least this many times as large as each of its files. So an entry is merged only a few times.
 const GROWTH_MIN: u64 = 3;
 /// Smaller files count as this large.
 const FILE_BYTES_MIN: u64 = 16 << 10;
 
-/// Describes consecutive operations, and never changes.
+/// An immutable part of the index, which describes consecutive operations.
 #[derive(Debug, Clone)]
-pub(super) enum Part {
-    /// Waits to be written.
-    Table(Arc<Table>),
-    File(Arc<IndexFile>),
+pub(super) enum SubjectIndexPart {
+    /// A table in memory that waits to be written.
+    Table(Arc<SubjectMemtable>),
+    File(Arc<SubjectIndexFile>),
 }
 
-impl Part {
+impl SubjectIndexPart {
     pub(super) fn first(&self) -> OperationIndex {
         match self {
             Self::Table(table) => table.first,
@@ -49,52 +49,52 @@ impl Part {
 }
 
 /// The part of the index that describes an operation.
-pub(super) enum Located<'a> {
-    Head(&'a Table),
-    Sealed(Part),
+pub(super) enum IndexPartLocation<'a> {
+    Head(&'a SubjectMemtable),
+    Sealed(SubjectIndexPart),
     /// Nothing describes the operations from the first index to the second.
     Gap(OperationIndex, OperationIndex),
 }
 
 /// No two parts describe the same operation. There may be gaps between them.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub(super) struct SubjectIndexParts {
     /// By their first index, all before `head`.
-    sealed: BTreeMap<OperationIndex, Part>,
+    sealed: BTreeMap<OperationIndex, SubjectIndexPart>,
     /// Takes the operations as they are committed.
-    pub(super) head: Table,
+    pub(super) head: SubjectMemtable,
 }
 
-impl Parts {
+impl SubjectIndexParts {
     pub(super) fn after(commit: OperationPosition) -> Self {
         Self {
             sealed: BTreeMap::new(),
-            head: Table::after(commit),
+            head: SubjectMemtable::after(commit),
         }
     }
 
-    pub(super) fn locate(&self, index: OperationIndex) -> Located<'_> {
+    pub(super) fn locate(&self, index: OperationIndex) -> IndexPartLocation<'_> {
         if index > self.head.last.index {
-            return Located::Gap(self.head.last.index + 1, OperationIndex::MAX);
+            return IndexPartLocation::Gap(self.head.last.index + 1, OperationIndex::MAX);
         }
         if index >= self.head.first {
-            return Located::Head(&self.head);
+            return IndexPartLocation::Head(&self.head);
         }
         let before = self.sealed.range(..=index).next_back().map(|(_, part)| part);
         if let Some(part) = before.filter(|part| part.last() >= index) {
-            return Located::Sealed(part.clone());
+            return IndexPartLocation::Sealed(part.clone());
         }
         let after = self.sealed.range(index..).next();
-        Located::Gap(
+        IndexPartLocation::Gap(
             before.map_or(OperationIndex(0), |part| part.last() + 1),
             after.map_or(self.head.first, |(first, _)| *first) - 1,
         )
     }
 
     /// Adds a part in a gap.
-    pub(super) fn insert(&mut self, part: Part) {
+    pub(super) fn insert(&mut self, part: SubjectIndexPart) {
         assert!(
-            matches!(self.locate(part.first()), Located::Gap(_, last) if part.last() <= last)
+            matches!(self.locate(part.first()), IndexPartLocation::Gap(_, last) if part.last() <= last)
                 && part.last() < self.head.first,
             "the operations {} to {} are described once",
             part.first(),
@@ -104,8 +104,8 @@ impl Parts {
     }
 
     /// Removes these parts, if all are still there.
-    pub(super) fn remove(&mut self, parts: &[Part]) -> bool {
-        let has = |part: &Part| self.sealed.get(&part.first()).is_some_and(|held| held.is(part));
+    pub(super) fn remove(&mut self, parts: &[SubjectIndexPart]) -> bool {
+        let has = |part: &SubjectIndexPart| self.sealed.get(&part.first()).is_some_and(|held| held.is(part));
         let has_all = parts.iter().all(has);
         if has_all {
             for part in parts {
@@ -116,7 +116,7 @@ impl Parts {
     }
 
     /// The parts that describe only dropped operations. `dropped` is the last operation that the log no longer has.
-    pub(super) fn through(&self, dropped: OperationIndex) -> Vec<Part> {
+    pub(super) fn through(&self, dropped: OperationIndex) -> Vec<SubjectIndexPart> {
         let sealed = self.sealed.values();
         sealed
             .take_while(|part| part.last() <= dropped)
@@ -129,17 +129,17 @@ impl Parts {
         &self,
         dropped: OperationIndex,
     ) -> impl Iterator<Item = (OperationIndex, OperationIndex)> {
-        let ends = std::iter::once(dropped).chain(self.sealed.values().map(Part::last));
+        let ends = std::iter::once(dropped).chain(self.sealed.values().map(SubjectIndexPart::last));
         let starts = self.sealed.keys().copied().chain([self.head.first]);
         ends.zip(starts)
             .map(move |(end, start)| (end.max(dropped) + 1, start - 1))
             .filter(|(first, last)| first <= last)
     }
 
-    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<IndexFile>> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<SubjectIndexFile>> {
         self.sealed.values().filter_map(|part| match part {
-            Part::File(file) => Some(file),
-            Part::Table(_) => None,
+            SubjectIndexPart::File(file) => Some(file),
+            SubjectIndexPart::Table(_) => None,
         })
     }
 
@@ -149,21 +149,21 @@ impl Parts {
     }
 
     /// The table to write next. Nothing is written until an operation has a subject.
-    pub(super) fn to_write(&self) -> Option<Arc<Table>> {
+    pub(super) fn to_write(&self) -> Option<Arc<SubjectMemtable>> {
         let is_used = self.head.has_subjects() || self.unwritten() > 0 || self.files().next().is_some();
         self.tables().next().filter(|_| is_used).cloned()
     }
 
     /// The consecutive files to merge next, the cheapest first. A file is rewritten alone once most of its operations are dropped.
-    pub(super) fn to_merge(&self, dropped: OperationIndex) -> Option<Vec<Arc<IndexFile>>> {
+    pub(super) fn to_merge(&self, dropped: OperationIndex) -> Option<Vec<Arc<SubjectIndexFile>>> {
         let files = self
             .files()
             .filter(|file| file.reader.coverage().last.index > dropped);
         let files: Vec<_> = files.cloned().collect();
-        let is_next = |one: &Arc<IndexFile>, other: &Arc<IndexFile>| {
+        let is_next = |one: &Arc<SubjectIndexFile>, other: &Arc<SubjectIndexFile>| {
             one.reader.coverage().last.index + 1 == other.reader.coverage().first
         };
-        let cost = |files: &[Arc<IndexFile>]| {
+        let cost = |files: &[Arc<SubjectIndexFile>]| {
             let sizes = files.iter().map(|file| file.reader.bytes().max(FILE_BYTES_MIN));
             let largest = sizes.clone().max()?;
             let all = sizes.sum::<u64>();
@@ -171,7 +171,7 @@ impl Parts {
         };
         let cheapest = files
             .chunk_by(is_next)
-            .flat_map(|row| MERGED.flat_map(|count| row.windows(count)))
+            .flat_map(|row| FILES_PER_MERGE.flat_map(|count| row.windows(count)))
             .filter_map(|files| Some((cost(files)?, files)))
             .min_by_key(|(cost, _)| *cost);
         let mostly_dropped = files.get(..1).filter(|files| {
@@ -184,10 +184,10 @@ impl Parts {
             .map(<[_]>::to_vec)
     }
 
-    fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+    fn tables(&self) -> impl Iterator<Item = &Arc<SubjectMemtable>> {
         self.sealed.values().filter_map(|part| match part {
-            Part::Table(table) => Some(table),
-            Part::File(_) => None,
+            SubjectIndexPart::Table(table) => Some(table),
+            SubjectIndexPart::File(_) => None,
         })
     }
 }

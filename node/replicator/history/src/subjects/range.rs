@@ -4,14 +4,14 @@ use std::collections::BinaryHeap;
 
 use raftlog_raft::ids::OperationIndex;
 
-/// A search looks at this many matches before it considers giving up.
+/// A search examines this many matches before it may be abandoned for a read of the log.
 const EXAMINED_MIN: u64 = 4_096;
 /// Reading an operation from the log takes about as long as looking at this many matches in the index.
 const MATCHES_PER_OPERATION: u64 = 8;
 
 /// The order in which a search goes through the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Direction {
+pub(crate) enum SearchDirection {
     Forward,
     Backward,
 }
@@ -21,15 +21,16 @@ pub(crate) enum Direction {
 pub(crate) struct SearchRange {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
-    pub(super) direction: Direction,
+    pub(super) direction: SearchDirection,
 }
 
 /// The result of a search, which may end before its range does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct IndexSearchResult {
     /// The result describes the operations from the start of the range up to and including this.
     pub(crate) reached: OperationIndex,
-    /// All that match, in the direction of the search. `None`: only the log can tell, or it can tell sooner.
+    /// All matches, in the direction of the search. `None` if the caller has to read the log, because the index has a gap or would be
+    /// slower.
     pub(crate) indexes: Option<Vec<OperationIndex>>,
 }
 
@@ -40,7 +41,11 @@ pub(super) fn is_log_faster(examined: u64, operations: u64) -> bool {
 
 impl SearchRange {
     /// `None` if `first` is after `last`.
-    pub(crate) fn new(first: OperationIndex, last: OperationIndex, direction: Direction) -> Option<Self> {
+    pub(crate) fn new(
+        first: OperationIndex,
+        last: OperationIndex,
+        direction: SearchDirection,
+    ) -> Option<Self> {
         (first <= last).then_some(Self {
             first,
             last,
@@ -52,8 +57,8 @@ impl SearchRange {
     pub(super) fn at(self, distance: u64) -> OperationIndex {
         let distance = distance.min(self.last - self.first);
         match self.direction {
-            Direction::Forward => self.first + distance,
-            Direction::Backward => self.last - distance,
+            SearchDirection::Forward => self.first + distance,
+            SearchDirection::Backward => self.last - distance,
         }
     }
 
@@ -65,8 +70,8 @@ impl SearchRange {
     /// The part that a search has left when it has reached this operation, if any.
     pub(super) fn beyond(self, reached: OperationIndex) -> Option<Self> {
         match self.direction {
-            Direction::Forward => self.within(reached.checked_add(1)?, self.last),
-            Direction::Backward => self.within(self.first, reached.checked_sub(1)?),
+            SearchDirection::Forward => self.within(reached.checked_add(1)?, self.last),
+            SearchDirection::Backward => self.within(self.first, reached.checked_sub(1)?),
         }
     }
 
@@ -76,9 +81,9 @@ impl SearchRange {
 }
 
 /// Takes the matches of a part of the index, in any order.
-pub(super) trait Visitor {
+pub(super) trait MatchVisitor {
     /// The order in which the matches of a subject are best offered.
-    fn direction(&self) -> Direction;
+    fn direction(&self) -> SearchDirection;
 
     /// Whether to look at matches between `first` and `last`.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool;
@@ -92,16 +97,16 @@ pub(super) trait Visitor {
 
 /// Collects the matches that are nearest to the start of a range, whatever the order in which they come.
 #[derive(Debug)]
-pub(super) struct Nearest {
+pub(super) struct NearestMatchCollector {
     range: SearchRange,
     count: usize,
     /// From the start of the range; at most `count`.
     distances: BinaryHeap<u64>,
     examined: u64,
-    has_given_up: bool,
+    is_abandoned: bool,
 }
 
-impl Nearest {
+impl NearestMatchCollector {
     pub(super) fn new(range: SearchRange, count: usize) -> Self {
         assert!(count > 0, "a search looks for something");
         Self {
@@ -109,22 +114,22 @@ impl Nearest {
             count,
             distances: BinaryHeap::new(),
             examined: 0,
-            has_given_up: false,
+            is_abandoned: false,
         }
     }
 
-    pub(super) fn found(self) -> Found {
+    pub(super) fn into_result(self) -> IndexSearchResult {
         let range = self.range;
-        let reach = self.reach();
+        let reach = self.distance_max();
         let distances = self.distances.into_sorted_vec().into_iter();
-        Found {
+        IndexSearchResult {
             reached: range.at(reach),
-            indexes: (!self.has_given_up).then(|| distances.map(|distance| range.at(distance)).collect()),
+            indexes: (!self.is_abandoned).then(|| distances.map(|distance| range.at(distance)).collect()),
         }
     }
 
     /// Matches beyond this distance are not among the nearest.
-    fn reach(&self) -> u64 {
+    fn distance_max(&self) -> u64 {
         match self.distances.peek() {
             Some(furthest) if self.distances.len() == self.count => *furthest,
             _ => self.range.last - self.range.first,
@@ -132,28 +137,28 @@ impl Nearest {
     }
 }
 
-impl Visitor for Nearest {
-    fn direction(&self) -> Direction {
+impl MatchVisitor for NearestMatchCollector {
+    fn direction(&self) -> SearchDirection {
         self.range.direction
     }
 
-    /// A prefix can have millions of matches, in no order of their indexes. So the search gives up once it has taken as long as reading
-    /// the operations that are still in question.
+    /// A prefix can have millions of matches, in no order of their indexes. So the search is abandoned once it has taken as long as reading
+    /// the remaining candidates from the log.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool {
         let range = self.range;
-        let reach = self.reach();
+        let reach = self.distance_max();
         let part = range.within(first, last);
         if part.is_none_or(|part| range.distance(part.at(0)) > reach) {
             return false;
         }
-        self.has_given_up |= is_log_faster(self.examined, reach);
-        !self.has_given_up
+        self.is_abandoned |= is_log_faster(self.examined, reach);
+        !self.is_abandoned
     }
 
     fn offer(&mut self, index: OperationIndex) {
         self.examined += 1;
         let distance = self.range.distance(index);
-        if (self.range.first..=self.range.last).contains(&index) && distance <= self.reach() {
+        if (self.range.first..=self.range.last).contains(&index) && distance <= self.distance_max() {
             self.distances.push(distance);
             if self.distances.len() > self.count {
                 self.distances.pop();
@@ -167,8 +172,8 @@ impl Visitor for Nearest {
         let to = ascending.partition_point(|index| *index <= self.range.last);
         let count = self.count.min(to - from);
         let nearest = match self.range.direction {
-            Direction::Forward => &ascending[from..from + count],
-            Direction::Backward => &ascending[to - count..to],
+            SearchDirection::Forward => &ascending[from..from + count],
+            SearchDirection::Backward => &ascending[to - count..to],
         };
         for index in nearest {
             self.offer(*index);

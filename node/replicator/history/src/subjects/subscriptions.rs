@@ -1,4 +1,4 @@
-//! Tells watches at the end of the log about their operations, so that other operations do not wake them.
+//! Notifies watches at the end of the log of their matches, so that other operations do not wake them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,20 +8,20 @@ use raftlog_replicate_log::LogOperation;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::filter::Filter;
+use super::filter::SubjectFilter;
 
 /// Clones share the subscriptions.
 #[derive(Debug, Clone)]
-pub(super) struct Subscriptions(Arc<Mutex<Registry>>);
+pub(super) struct SubjectSubscriptions(Arc<Mutex<SubscriberRegistry>>);
 
 #[derive(Debug, Default)]
-struct Registry {
-    /// The subscribers were told about all operations up to here.
+struct SubscriberRegistry {
+    /// The subscribers were notified of all operations up to here.
     through: OperationIndex,
     /// When operations were last committed, while there were subscribers.
     committed_at: Option<Instant>,
     last_id: u64,
-    subscribers: HashMap<u64, Subscriber>,
+    subscribers: HashMap<u64, SubjectSubscriber>,
     /// The IDs of the subscribers of each subject, and of each prefix.
     by_text: [HashMap<Arc<[u8]>, BTreeSet<u64>>; 2],
     /// The number of subscribed prefixes of each length.
@@ -29,7 +29,7 @@ struct Registry {
 }
 
 #[derive(Debug)]
-struct Subscriber {
+struct SubjectSubscriber {
     /// The subscriber learns of the operations after this.
     since: OperationIndex,
     matches: Option<NewMatches>,
@@ -45,36 +45,36 @@ struct NewMatches {
 
 /// A subscription's knowledge of the operations from an index on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum SubscriptionUpdate {
     /// None before this has matched. From here on, any may have.
     MatchesFrom(OperationIndex),
     /// None up to here has matched, and the subscription is woken for those after it.
     NoMatchThrough(OperationIndex),
 }
 
-/// Lasts until it is dropped.
+/// A subscription to the matches of a filter. It ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Subscription {
-    all: Subscriptions,
+pub(crate) struct SubjectSubscriptionHandle {
+    all: SubjectSubscriptions,
     id: u64,
-    filter: Filter,
+    filter: SubjectFilter,
     wake: Arc<Notify>,
 }
 
-impl Subscriptions {
+impl SubjectSubscriptions {
     pub(super) fn after(through: OperationIndex) -> Self {
-        Self(Arc::new(Mutex::new(Registry {
+        Self(Arc::new(Mutex::new(SubscriberRegistry {
             through,
-            ..Registry::default()
+            ..SubscriberRegistry::default()
         })))
     }
 
-    pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
+    pub(super) fn subscribe(&self, filter: SubjectFilter) -> SubjectSubscriptionHandle {
         let mut registry = self.registry();
         registry.last_id += 1;
         let id = registry.last_id;
         let wake = Arc::new(Notify::new());
-        let subscriber = Subscriber {
+        let subscriber = SubjectSubscriber {
             since: registry.through,
             matches: None,
             wake: Arc::clone(&wake),
@@ -87,7 +87,7 @@ impl Subscriptions {
                 *registry.prefix_lengths.entry(pattern.text.len()).or_default() += 1;
             }
         }
-        Subscription {
+        SubjectSubscriptionHandle {
             all: self.clone(),
             id,
             filter,
@@ -126,7 +126,7 @@ impl Subscriptions {
                 let subscriber = registry.subscribers.get_mut(id);
                 subscriber
                     .expect("patterns go with their subscriber")
-                    .tell(NewMatches { first, last });
+                    .notify(NewMatches { first, last });
             }
         }
     }
@@ -136,17 +136,17 @@ impl Subscriptions {
         let mut registry = self.registry();
         let first = std::mem::replace(&mut registry.through, last) + 1;
         for subscriber in registry.subscribers.values_mut() {
-            subscriber.tell(NewMatches { first, last });
+            subscriber.notify(NewMatches { first, last });
         }
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, SubscriberRegistry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Subscriber {
-    fn tell(&mut self, new: NewMatches) {
+impl SubjectSubscriber {
+    fn notify(&mut self, new: NewMatches) {
         let matches = self.matches.get_or_insert(new);
         matches.first = matches.first.min(new.first);
         matches.last = matches.last.max(new.last);
@@ -154,19 +154,19 @@ impl Subscriber {
     }
 }
 
-impl Subscription {
-    /// The news from `next` on. Matches before it are forgotten.
-    pub(crate) fn news(&self, next: OperationIndex) -> News {
+impl SubjectSubscriptionHandle {
+    /// Returns what is known about matches from `next` on. Matches before it are forgotten.
+    pub(crate) fn update_from(&self, next: OperationIndex) -> SubscriptionUpdate {
         let mut registry = self.all.registry();
         let through = registry.through;
         let subscriber = registry.subscribers.get_mut(&self.id);
         let Some(subscriber) = subscriber.filter(|subscriber| next > subscriber.since) else {
-            return News::MatchesFrom(next);
+            return SubscriptionUpdate::MatchesFrom(next);
         };
         subscriber.matches.take_if(|matches| matches.last < next);
         let matches = subscriber.matches;
-        matches.map_or(News::NoMatchThrough(through), |matches| {
-            News::MatchesFrom(matches.first)
+        matches.map_or(SubscriptionUpdate::NoMatchThrough(through), |matches| {
+            SubscriptionUpdate::MatchesFrom(matches.first)
         })
     }
 
@@ -181,7 +181,7 @@ impl Subscription {
     }
 }
 
-impl Drop for Subscription {
+impl Drop for SubjectSubscriptionHandle {
     fn drop(&mut self) {
         let mut registry = self.all.registry();
         registry.subscribers.remove(&self.id);

@@ -1,5 +1,5 @@
-//! The subjects of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is given
-//! up, and the gap is filled from the log later.
+//! The subjects of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is
+//! discarded, and the gap is filled from the log later.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,9 +8,9 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{LogOperation, OperationPosition};
 use raftlog_time::UnixMicros;
 
-use super::filter::Pattern;
-use super::page::{Latest, Page};
-use super::range::Visitor;
+use super::filter::SubjectPattern;
+use super::page::{LatestSubjectOperation, SubjectListPage};
+use super::range::MatchVisitor;
 
 /// The memory for a subject, without its text.
 const SUBJECT_BYTES: usize = 136;
@@ -22,14 +22,14 @@ const SKIPPED_BYTES: u64 = 64;
 
 /// A table is full as soon as it reaches one of these sizes.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct MemtableLimits {
     /// The size of the table in memory.
     pub bytes: usize,
     /// The size of its operations in the log. After a restart, they are read again.
     pub log_bytes: u64,
 }
 
-impl Default for Limits {
+impl Default for MemtableLimits {
     fn default() -> Self {
         Self {
             bytes: 8 << 20,
@@ -40,33 +40,33 @@ impl Default for Limits {
 
 /// Has the subjects of all operations from `first` to `last`.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct SubjectMemtable {
     pub(super) first: OperationIndex,
     /// Before `first` while the table has no operation.
     pub(super) last: OperationPosition,
-    subjects: BTreeMap<Box<[u8]>, Operations>,
+    subjects: BTreeMap<Box<[u8]>, SubjectPostingList>,
     bytes: usize,
     log_bytes: u64,
 }
 
 /// The operations of a subject.
 #[derive(Debug)]
-struct Operations {
+struct SubjectPostingList {
     /// They ascend, and there is at least one.
     indexes: Vec<OperationIndex>,
     last_time: UnixMicros,
 }
 
-impl Operations {
-    fn at(&self, position: usize) -> Latest {
-        Latest {
+impl SubjectPostingList {
+    fn at(&self, position: usize) -> LatestSubjectOperation {
+        LatestSubjectOperation {
             index: self.indexes[position],
             time: (position + 1 == self.indexes.len()).then_some(self.last_time),
         }
     }
 }
 
-impl Table {
+impl SubjectMemtable {
     pub(super) fn after(last: OperationPosition) -> Self {
         Self {
             first: last.index.saturating_add(1),
@@ -93,7 +93,7 @@ impl Table {
             operations.last_time = attributes.time;
             self.bytes += INDEX_BYTES;
         } else {
-            let operations = Operations {
+            let operations = SubjectPostingList {
                 indexes: vec![operation.index],
                 last_time: attributes.time,
             };
@@ -102,7 +102,7 @@ impl Table {
         }
     }
 
-    pub(super) fn is_full(&self, limits: Limits) -> bool {
+    pub(super) fn is_full(&self, limits: MemtableLimits) -> bool {
         self.bytes >= limits.bytes || self.log_bytes >= limits.log_bytes
     }
 
@@ -121,13 +121,13 @@ impl Table {
     }
 
     /// The operations, in the order of their subjects and indexes. Only the last of each subject has its time.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&[u8], Latest)> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&[u8], LatestSubjectOperation)> {
         self.subjects.iter().flat_map(|(subject, operations)| {
             (0..operations.indexes.len()).map(move |position| (&**subject, operations.at(position)))
         })
     }
 
-    pub(super) fn list(&self, page: &mut Page) {
+    pub(super) fn list(&self, page: &mut SubjectListPage) {
         let from = (Bound::Included(page.start()), Bound::Unbounded);
         for (subject, operations) in self.subjects.range::<[u8], _>(from) {
             if page.begins_after(subject) {
@@ -145,7 +145,7 @@ impl Table {
         }
     }
 
-    pub(super) fn search(&self, pattern: &Pattern, visitor: &mut impl Visitor) {
+    pub(super) fn search(&self, pattern: &SubjectPattern, visitor: &mut impl MatchVisitor) {
         let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
         for (subject, operations) in self.subjects.range::<[u8], _>(from) {
             if !pattern.matches(subject) || !visitor.wants(self.first, self.last.index) {

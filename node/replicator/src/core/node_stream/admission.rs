@@ -1,7 +1,7 @@
 //! Decides whether a node that opens a stream belongs to this replicator.
 
 use raftlog_application::restored::is_after_erasure;
-use raftlog_history::Fork;
+use raftlog_history::HistoryForkPoint;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
 use raftlog_replicate_log::{NodeHandshake, OperationPosition};
@@ -89,7 +89,7 @@ impl NodeAdmissionCheck {
         }
         let keeps_shared = self.seals_history;
         plant!(config.log.planted, SharedHistoryDiscarded, let keeps_shared = false);
-        let fork = keeps_shared.then_some(Fork {
+        let fork = keeps_shared.then_some(HistoryForkPoint {
             cluster: theirs,
             index: parent.operation_index,
             running_hash: parent.running_hash,

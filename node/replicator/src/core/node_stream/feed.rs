@@ -4,7 +4,7 @@
 
 use anyhow::anyhow;
 use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_history::Log;
+use raftlog_history::ReplicatorLog;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::{LogOperation, ReplicatorStartAction, StateSnapshot};
@@ -36,7 +36,7 @@ pub(super) enum FeedStartOutcome {
 
 /// Checks the node's start message, and truncates the log if the node requires that.
 pub(super) fn reconcile(
-    log: &mut Log,
+    log: &mut ReplicatorLog,
     config: &ReplicatorCoreConfig,
     action: ReplicatorStartAction,
     needs_state: bool,
@@ -103,7 +103,7 @@ pub(super) fn reconcile(
 
 /// Takes consecutive operations. Returns the last index up to which both logs agree.
 pub(super) fn append_all(
-    log: &mut Log,
+    log: &mut ReplicatorLog,
     node: NodeNumber,
     mut agreed: OperationIndex,
     operations: Vec<LogOperation>,
@@ -126,7 +126,7 @@ pub(super) fn append_all(
 
 /// Takes one operation whose index is above the commit index and at most `agreed + 1`. It may replace uncommitted operations.
 fn append_one(
-    log: &mut Log,
+    log: &mut ReplicatorLog,
     node: NodeNumber,
     agreed: OperationIndex,
     operation: LogOperation,

@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_application::replicated_state::Parent;
 use raftlog_executors::{ExecutorRequest, ExecutorSnapshotState};
-use raftlog_history::Log;
+use raftlog_history::ReplicatorLog;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
 use raftlog_replicate_log::{
     LogOperation, NodeHandshake, OperationPosition, ReplicatorPosition, ReplicatorProgress,
@@ -56,7 +56,7 @@ struct NodeStream {
 }
 
 impl NodeLink {
-    pub(super) fn assert_invariants(&self, log: &Log) {
+    pub(super) fn assert_invariants(&self, log: &ReplicatorLog) {
         if let Some(stream) = &self.stream
             && let Some(agreed) = stream.agreed
         {
@@ -152,7 +152,7 @@ impl NodeLink {
         commit: OperationIndex,
         needs_state: bool,
         config: &ReplicatorCoreConfig,
-        log: &mut Log,
+        log: &mut ReplicatorLog,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> Result<(), FeedRejection> {
         if let Some(stream) = &mut self.stream {
@@ -181,7 +181,7 @@ impl NodeLink {
         &mut self,
         operations: Vec<LogOperation>,
         config: &ReplicatorCoreConfig,
-        log: &mut Log,
+        log: &mut ReplicatorLog,
         effects: &mut Vec<ReplicatorCoreEffect>,
     ) -> Result<OperationIndex, FeedRejection> {
         let Some(agreed) = self.stream.as_mut().and_then(|stream| stream.agreed.as_mut()) else {

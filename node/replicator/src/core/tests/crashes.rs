@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_executors::ExecutionConfig;
-use raftlog_history::{FetchError, LogConfig, Retention};
+use raftlog_history::{FetchError, LogConfig, RetentionLimits};
 use raftlog_raft::ids::OperationIndex;
 use rand::{Rng as _, RngExt as _};
 
@@ -210,9 +210,9 @@ fn run(seed: u64) -> (bool, bool, bool) {
             trailing_bytes: Some(0),
             unpersisted_bytes_max: 256 << 10,
             write_bytes: 16 << 10,
-            retention: Retention {
+            retention: RetentionLimits {
                 age: (seed.is_multiple_of(2)).then_some(Duration::from_secs(2)),
-                ..Retention::default()
+                ..RetentionLimits::default()
             },
             segment_bytes: Some(2 << 20),
             ..LogConfig::new(NODE)

@@ -1,6 +1,6 @@
 //! Files from before an erasure, which are put back from a backup.
 
-use raftlog_history::AuditStatus;
+use raftlog_history::ErasureAuditStatus;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::FileName;
 
@@ -40,7 +40,7 @@ fn assert_healed(rig: &mut ReplicatorFixture, log: &[LogOperation]) {
     assert_eq!(damaged(rig), None);
     assert_readable(rig, log);
     rig.restart_after_power_failure();
-    assert_eq!(rig.core.status().audit, AuditStatus::Passed);
+    assert_eq!(rig.core.status().audit, ErasureAuditStatus::Passed);
     assert_eq!(rig.core.erasure().erased_through, log.last().unwrap().index);
     assert_readable(rig, log);
 }
@@ -55,7 +55,7 @@ fn an_outdated_chunk_is_never_read_and_is_erased_again() {
     for old in &backups {
         put(&mut rig, chunk(11, 20), old);
         rig.restart_after_kill();
-        assert_eq!(rig.core.status().audit, AuditStatus::Running);
+        assert_eq!(rig.core.status().audit, ErasureAuditStatus::Running);
         let error = fetch(&mut rig, 13).unwrap_err().to_string();
         assert!(error.contains("older than an erasure"), "{error}");
         assert_healed(&mut rig, &log);
@@ -71,7 +71,7 @@ fn an_outdated_chunk_is_never_read_and_is_erased_again() {
         while rig.core.is_listing_chunks() {
             rig.disk_step();
         }
-        assert_eq!(rig.core.status().audit, AuditStatus::Running);
+        assert_eq!(rig.core.status().audit, ErasureAuditStatus::Running);
         assert_healed(&mut rig, &log);
     }
 }
@@ -98,7 +98,7 @@ fn reads_wait_for_an_audit_if_the_manifest_is_missing_damaged_or_old() {
             put(&mut rig, chunk(11, 20), &backups[0]);
             rig.config.log.audit_selectors_max = selectors_max;
             rig.restart_after_kill();
-            assert_eq!(rig.core.status().audit, AuditStatus::Running);
+            assert_eq!(rig.core.status().audit, ErasureAuditStatus::Running);
             assert_readable(&mut rig, &log[11..]);
             assert_healed(&mut rig, &log);
         }
@@ -119,7 +119,7 @@ fn an_audit_waits_for_a_damaged_erasure_and_for_space() {
     corrupt(&mut rig, chunk(31, 31));
     put(&mut rig, chunk(11, 20), &backups[0]);
     tick(&mut rig, 1);
-    assert_eq!(rig.core.status().audit, AuditStatus::Blocked);
+    assert_eq!(rig.core.status().audit, ErasureAuditStatus::Blocked);
     fetch(&mut rig, 12).unwrap_err();
 
     put(&mut rig, chunk(31, 31), &with_erasure);
@@ -158,7 +158,7 @@ fn a_chunk_of_another_directory_is_named() {
     );
     rig.handle(ReplicatorCoreEvent::ListChunks);
     rig.settle();
-    assert_eq!(rig.core.status().audit, AuditStatus::StrayFile(stray));
+    assert_eq!(rig.core.status().audit, ErasureAuditStatus::StrayFile(stray));
     let error = ReplicatorCore::open(rig.config.clone(), &mut rig.disk, &mut rig.random).unwrap_err();
     assert!(error.to_string().contains(&stray.to_string()), "{error}");
 }
@@ -184,7 +184,7 @@ fn at_each_step_of_a_pass(interrupt: fn(&mut DoubleErasureFixture)) {
 fn a_crash_in_a_pass_makes_no_chunk_look_outdated() {
     at_each_step_of_a_pass(|erased| {
         erased.rig.restart_after_power_failure();
-        assert_eq!(erased.rig.core.status().audit, AuditStatus::Passed);
+        assert_eq!(erased.rig.core.status().audit, ErasureAuditStatus::Passed);
     });
 }
 

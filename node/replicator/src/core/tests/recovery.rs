@@ -4,7 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use raftlog_application::restored::id_after_erasure;
-use raftlog_history::{Executions, Fork, Kept, OfflineError, OfflineHistory, fork, keep_shared};
+use raftlog_history::{
+    ForkExecutionPolicy, HistoryForkPoint, OfflineHistory, OfflineHistoryError, SharedHistoryOutcome, fork,
+    keep_shared,
+};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileDisk, FileName, Op, Outcome, quarantine};
@@ -16,23 +19,27 @@ use crate::core::{
     LogOperation, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
 };
 
-fn fork_at(operation: &LogOperation) -> Fork {
-    Fork {
+fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
+    HistoryForkPoint {
         cluster: cluster(2),
         index: operation.index,
         running_hash: operation.running_hash,
     }
 }
 
-fn keep(old: &mut MemoryDisk, new: &mut dyn Disk, fork: Fork) -> Result<Kept, OfflineError> {
-    keep_shared(old, new, fork, Executions::Kept, &mut |_| false)
+fn keep(
+    old: &mut MemoryDisk,
+    new: &mut dyn Disk,
+    fork: HistoryForkPoint,
+) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
+    keep_shared(old, new, fork, ForkExecutionPolicy::Kept, &mut |_| false)
 }
 
 fn empty_disk() -> MemoryDisk {
     MemoryDisk::new(64 << 20)
 }
 
-fn continue_after(fixture: &mut ReplicatorFixture, fork: Fork) -> Kept {
+fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> SharedHistoryOutcome {
     let mut old = std::mem::replace(&mut fixture.disk, empty_disk());
     let fsyncs = old.fsyncs();
     let kept = keep(&mut old, &mut fixture.disk, fork).unwrap();
@@ -76,7 +83,7 @@ fn recovered_cluster_continues_the_shared_history_wherever_that_ends() {
         let last = log[shared - 1].position();
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[shared - 1])),
-            Kept::Through(last.index)
+            SharedHistoryOutcome::Through(last.index)
         );
         assert_eq!(kept(&fixture).kept_through, last.index);
         assert_eq!(fixture.core.status().attributes_from, OperationIndex(1));
@@ -103,7 +110,7 @@ fn nothing_is_kept_of_another_history() {
     let mut fixture = sealed(&events("order", 25), 1);
     assert_eq!(
         continue_after(&mut fixture, fork_at(&events("other", 25)[21])),
-        Kept::Nothing
+        SharedHistoryOutcome::Nothing
     );
     assert_eq!(fixture.core.cluster(), None);
 }
@@ -117,7 +124,7 @@ fn history_that_cannot_be_compared_stays_with_the_old_cluster() {
     for mut fixture in [unwritten, damaged] {
         assert_eq!(
             continue_after(&mut fixture, fork_at(&log[24])),
-            Kept::Through(log[19].index)
+            SharedHistoryOutcome::Through(log[19].index)
         );
         assert_eq!(fixture.core.cluster(), Some(cluster(1)));
         assert_readable(&mut fixture, &log[..20]);
@@ -132,7 +139,7 @@ fn damaged_chunks_do_not_cost_the_others() {
     fixture.disk.rot(chunk(21, 30), 20);
     assert_eq!(
         continue_after(&mut fixture, fork_at(&log[34])),
-        Kept::Through(log[34].index)
+        SharedHistoryOutcome::Through(log[34].index)
     );
     assert_readable(&mut fixture, &log[10..20]);
     assert_readable(&mut fixture, &log[30..35]);
@@ -186,7 +193,10 @@ fn no_crash_loses_shared_history() {
                 in_flight: Vec::new(),
             };
             if keep(&mut old, &mut dying, fork).is_ok() {
-                assert_eq!(keep(&mut old, &mut fixture.disk, fork).unwrap(), Kept::Already);
+                assert_eq!(
+                    keep(&mut old, &mut fixture.disk, fork).unwrap(),
+                    SharedHistoryOutcome::AlreadyComplete
+                );
                 break;
             }
             if round == 0 {
@@ -232,11 +242,14 @@ fn start_completes_an_interrupted_fork_and_links_the_chunks() {
         }
         assert_eq!(fork::is_interrupted(directory).unwrap(), steps_done >= 1);
 
-        for expected in [Some((aside.clone(), Kept::Through(log[24].index))), None] {
+        for expected in [
+            Some((aside.clone(), SharedHistoryOutcome::Through(log[24].index))),
+            None,
+        ] {
             let mut disk = FileDisk::open(directory).unwrap();
             fork::move_aside(directory).unwrap();
             assert_eq!(
-                fork::complete(directory, &mut disk, Executions::Repeated).unwrap(),
+                fork::complete(directory, &mut disk, ForkExecutionPolicy::Repeated).unwrap(),
                 expected
             );
         }

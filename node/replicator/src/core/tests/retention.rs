@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_history::{FetchError, LogConfig, Retention};
+use raftlog_history::{FetchError, LogConfig, RetentionLimits};
 use raftlog_raft::ids::OperationIndex;
 
 use super::rig::{NODE, ReplicatorFixture, follows, log};
@@ -15,7 +15,7 @@ use crate::core::{
 const PER_SEGMENT: u64 = 34;
 const AGE: Duration = Duration::from_secs(32);
 
-fn config(retention: Retention) -> ReplicatorCoreConfig {
+fn config(retention: RetentionLimits) -> ReplicatorCoreConfig {
     ReplicatorCoreConfig {
         log: LogConfig {
             cache_bytes: 64 << 10,
@@ -63,7 +63,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         ("the node needs it", Some(0), mib(0), 20, (0, 0)),
         ("the node needs some of it", Some(0), mib(0), 100, (67, 100)),
     ] {
-        let retention = Retention {
+        let retention = RetentionLimits {
             operations,
             bytes,
             age: None,
@@ -106,30 +106,30 @@ fn volume_size_limits_the_log() {
     // 36 MB on a volume of 64 MiB.
     for (retention, is_cut_short) in [
         (
-            Retention {
+            RetentionLimits {
                 operations: Some(u64::MAX),
-                ..Retention::default()
+                ..RetentionLimits::default()
             },
             true,
         ),
         (
-            Retention {
+            RetentionLimits {
                 bytes: Some(u64::MAX),
-                ..Retention::default()
+                ..RetentionLimits::default()
             },
             true,
         ),
         (
-            Retention {
+            RetentionLimits {
                 age: Some(AGE),
-                ..Retention::default()
+                ..RetentionLimits::default()
             },
             true,
         ),
         (
-            Retention {
+            RetentionLimits {
                 bytes: Some(8 << 20),
-                ..Retention::default()
+                ..RetentionLimits::default()
             },
             false,
         ),
@@ -166,7 +166,7 @@ fn volume_size_limits_the_log() {
 fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_the_space() {
     // 21 MB on a volume of 64 MiB.
     let ours = long_log(350);
-    let (mut fixture, stream) = filled(config(Retention::default()), &ours);
+    let (mut fixture, stream) = filled(config(RetentionLimits::default()), &ours);
     fixture.handle(ReplicatorCoreEvent::Received {
         stream,
         message: ToReplicator::SnapshotKept {
@@ -204,9 +204,9 @@ fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_t
 #[test]
 fn old_operations_are_dropped_without_new_operations() {
     let ours = long_log(150);
-    let retention = Retention {
+    let retention = RetentionLimits {
         age: Some(AGE),
-        ..Retention::default()
+        ..RetentionLimits::default()
     };
     for (name, restart, clocks) in [
         ("it runs on", None, [11_000, 41_999, 42_000]),
@@ -259,14 +259,14 @@ fn old_operations_are_dropped_without_new_operations() {
 #[test]
 fn new_age_limit_starts_with_the_current_log() {
     let ours = long_log(150);
-    let retention = Retention {
+    let retention = RetentionLimits {
         age: Some(AGE),
-        ..Retention::default()
+        ..RetentionLimits::default()
     };
     // Without ages, like the directory of an earlier release.
-    let limit = Retention {
+    let limit = RetentionLimits {
         operations: Some(1_000),
-        ..Retention::default()
+        ..RetentionLimits::default()
     };
     let (mut fixture, _) = filled(config(limit), &ours);
     tick(&mut fixture, 5_000);
@@ -289,9 +289,9 @@ fn new_age_limit_starts_with_the_current_log() {
 
 #[test]
 fn ticks_without_commits_write_nothing() {
-    let retention = Retention {
+    let retention = RetentionLimits {
         age: Some(AGE),
-        ..Retention::default()
+        ..RetentionLimits::default()
     };
     let (mut fixture, _) = filled(config(retention), &log(&[1, 1, 1]));
     tick(&mut fixture, 10_000);

@@ -98,8 +98,8 @@ pub(super) struct ReplicatorFixture {
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
     /// Pending compression jobs, which run once the disk is idle.
-    compressions: VecDeque<raftlog_history::Compression>,
-    search: Option<raftlog_history::Search>,
+    compressions: VecDeque<raftlog_history::CompressionJob>,
+    search: Option<raftlog_history::ErasureChunkSearch>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<LogOperation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.

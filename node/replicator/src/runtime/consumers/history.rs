@@ -11,9 +11,9 @@ use prometheus_client::metrics::counter::Counter;
 use raftlog_consumers::{
     ConsumerReadPurpose, ConsumerReadRequest, ConsumerReadResult, SubjectSelection, weight,
 };
-use raftlog_history::committed::ReadError;
-use raftlog_history::reader::{Collector, Cursor, OperationReader, logged};
-use raftlog_history::subjects::Filter;
+use raftlog_history::committed::LogReadError;
+use raftlog_history::reader::{OperationCollector, OperationReader, ReadCursor, to_logged_operation};
+use raftlog_history::subjects::SubjectFilter;
 use raftlog_proto::v1::history_answer::Outcome;
 use raftlog_proto::v1::{HistoryAnswer, HistoryQuestion, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
@@ -60,11 +60,11 @@ pub(super) enum LogQueryError {
     Failed,
 }
 
-impl From<ReadError> for LogQueryError {
-    fn from(error: ReadError) -> Self {
+impl From<LogReadError> for LogQueryError {
+    fn from(error: LogReadError) -> Self {
         match error {
-            ReadError::Dropped { first, .. } => Self::Gone { first },
-            ReadError::Damaged(_) => Self::Damaged,
+            LogReadError::Dropped { first, .. } => Self::Gone { first },
+            LogReadError::Damaged(_) => Self::Damaged,
             _ => Self::Failed,
         }
     }
@@ -77,7 +77,7 @@ struct SelectionCollector<'a> {
     bytes_left: usize,
 }
 
-impl Collector for SelectionCollector<'_> {
+impl OperationCollector for SelectionCollector<'_> {
     fn bytes_wanted(&self) -> usize {
         self.bytes_left
     }
@@ -88,7 +88,7 @@ impl Collector for SelectionCollector<'_> {
 
     fn push(&mut self, operation: LogOperation) {
         if !operation.is_erased && self.selection.matches(operation.subject()) {
-            let mut operation = logged(operation);
+            let mut operation = to_logged_operation(operation);
             // A copy, because the data are a slice of a whole message or block.
             operation.data = Bytes::copy_from_slice(&operation.data);
             self.bytes_left = self.bytes_left.saturating_sub(weight(&operation));
@@ -367,7 +367,7 @@ impl ConsumerHistoryReader {
     /// next read meets the failure again.
     async fn collect(
         &self,
-        cursor: &mut Cursor,
+        cursor: &mut ReadCursor,
         request: &ConsumerLogQuery,
         bytes_max: usize,
     ) -> Result<LogQueryResponse, LogQueryError> {
@@ -399,7 +399,9 @@ impl ConsumerHistoryReader {
             // The selection is the operations without a subject, so all that have one are unselected.
             (None, SubjectSelection::Subject(_)) => None,
             // An empty filter selects everything but the reserved subjects.
-            (None, SubjectSelection::Filter(_)) => Filter::new(&[], &["$".into()]).expect("a valid prefix"),
+            (None, SubjectSelection::Filter(_)) => {
+                SubjectFilter::new(&[], &["$".into()]).expect("a valid prefix")
+            }
         };
         let (matches, through) = self
             .reader
@@ -415,11 +417,11 @@ impl ConsumerHistoryReader {
 }
 
 /// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
-fn filter_of(selection: &SubjectSelection) -> Result<Option<Filter>, LogQueryError> {
+fn filter_of(selection: &SubjectSelection) -> Result<Option<SubjectFilter>, LogQueryError> {
     let filter = match selection {
-        SubjectSelection::Filter(filter) => Filter::new(&filter.subjects, &filter.prefixes),
+        SubjectSelection::Filter(filter) => SubjectFilter::new(&filter.subjects, &filter.prefixes),
         SubjectSelection::Subject(subject) if subject.is_empty() => Ok(None),
-        SubjectSelection::Subject(subject) => Filter::new(&[subject.to_string()], &[]),
+        SubjectSelection::Subject(subject) => SubjectFilter::new(&[subject.to_string()], &[]),
     };
     filter.map_err(|_| LogQueryError::Failed)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_history::reader::OperationReader;
-use raftlog_history::{CHUNK_CHECK_INTERVAL, Compression, Search};
+use raftlog_history::{CHUNK_CHECK_INTERVAL, CompressionJob, ErasureChunkSearch};
 use raftlog_process::clock;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ErasureProgress;
@@ -43,7 +43,7 @@ impl ChunkBackgroundTasks {
         });
     }
 
-    pub(super) fn compress(&mut self, work: Compression) {
+    pub(super) fn compress(&mut self, work: CompressionJob) {
         if !work.is_erasure() {
             self.tasks
                 .spawn_blocking(|| Ok(ReplicatorCoreEvent::Compressed(work.run())));
@@ -62,7 +62,7 @@ impl ChunkBackgroundTasks {
         });
     }
 
-    pub(super) fn search(&mut self, search: Search) {
+    pub(super) fn search(&mut self, search: ErasureChunkSearch) {
         let reader = Arc::clone(&self.reader);
         self.tasks
             .spawn(async move { Ok(ReplicatorCoreEvent::Searched(reader.search_chunks(&search).await)) });

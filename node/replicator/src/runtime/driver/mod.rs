@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_executors::{ExecutionCoreAccess as _, ExecutorRuntime, PendingExecutorQuery};
-use raftlog_history::{Fork, LogNotice, fork};
+use raftlog_history::{HistoryForkPoint, LogNotice, fork};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicate_log::{FromReplicator, OperationPosition, ReplicatorProgress, ToReplicator};
@@ -532,7 +532,12 @@ impl ReplicatorDriver {
 
     /// Marks the data directory for quarantine at the next start, since its files are still open. Returns the
     /// error.
-    fn begin_quarantine(&self, cluster: ClusterId, fork: Option<Fork>, why: String) -> anyhow::Error {
+    fn begin_quarantine(
+        &self,
+        cluster: ClusterId,
+        fork: Option<HistoryForkPoint>,
+        why: String,
+    ) -> anyhow::Error {
         let marked = match fork {
             Some(fork) => fork::record(&self.data_dir, cluster, fork),
             None => quarantine::begin(&self.data_dir, &cluster).map(drop),

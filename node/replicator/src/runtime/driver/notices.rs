@@ -12,7 +12,7 @@ pub(super) fn log(notice: &ReplicatorNotice) {
         ReplicatorNotice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
         ReplicatorNotice::Waiting { until: index, .. }
         | ReplicatorNotice::Log(
-            LogNotice::Cut { from: index, .. }
+            LogNotice::Truncated { from: index, .. }
             | LogNotice::Erased { through: index, .. }
             | LogNotice::Restored { index, .. }
             | LogNotice::Compacted { first: index, .. },
@@ -31,7 +31,7 @@ pub(super) fn log(notice: &ReplicatorNotice) {
         ReplicatorNotice::Log(
             LogNotice::DiskFull { full: true, .. }
             | LogNotice::PromiseHolds { .. }
-            | LogNotice::ErasesAgain { .. },
+            | LogNotice::ReapplyingErasure { .. },
         ) => {
             warn!("{notice}");
         }

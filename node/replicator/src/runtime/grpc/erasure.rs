@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use raftlog_executors::has_dead_letters;
-use raftlog_history::AuditStatus;
-use raftlog_history::committed::{CommittedLog, ReadError};
+use raftlog_history::ErasureAuditStatus;
+use raftlog_history::committed::{CommittedLog, LogReadError};
 use raftlog_proto::v1::{self, ErasureState};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -63,7 +63,7 @@ pub(super) async fn progress(
     };
     let is_erasure = match CommittedLog::look_up(&shared.handle, index).await {
         Ok(operation) => operation.is_some_and(|operation| ErasureSelection::of(&operation).is_some()),
-        Err(ReadError::Dropped { .. } | ReadError::Damaged(_)) => index <= last,
+        Err(LogReadError::Dropped { .. } | LogReadError::Damaged(_)) => index <= last,
         Err(error) => return Err(error.into()),
     };
     // Only the timer repeats a blocked pass, since a client may ask many times.
@@ -115,9 +115,9 @@ fn erasure_state(
     let pending = |why: &str| (ErasureState::Pending, why.to_owned());
     if status.parked.operations > 0 {
         blocked("its executor has copies of parked operations: retry or drop those in 'raftctl parked list'")
-    } else if index <= status.erasure.erased_through && status.audit == AuditStatus::Passed {
+    } else if index <= status.erasure.erased_through && status.audit == ErasureAuditStatus::Passed {
         (ErasureState::Done, String::new())
-    } else if let AuditStatus::StrayFile(file) = status.audit {
+    } else if let ErasureAuditStatus::StrayFile(file) = status.audit {
         blocked(&format!(
             "its replicator's file {file} is no part of the history, and may have the data: delete it"
         ))
@@ -128,9 +128,9 @@ fn erasure_state(
             "its replicator has {} chunks left to rewrite",
             status.chunks_to_erase
         ))
-    } else if status.audit == AuditStatus::Running && !status.disk_full {
+    } else if status.audit == ErasureAuditStatus::Running && !status.disk_full {
         pending("its replicator checks its chunks for erased data, and erases them again")
-    } else if status.erasure.is_blocked || status.audit == AuditStatus::Blocked {
+    } else if status.erasure.is_blocked || status.audit == ErasureAuditStatus::Blocked {
         blocked(
             "a damaged chunk may have the data: put it back or replace the member, as 'raftctl explain' says",
         )

@@ -9,7 +9,7 @@ use http_body::Body as _;
 use prost::Message;
 use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_history::reader::OperationReader;
-use raftlog_history::subjects::{Limits, SubjectIndex};
+use raftlog_history::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
 use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -82,7 +82,7 @@ fn run_process(log: Vec<LogOperation>, delay: Duration, test: impl AsyncFnOnce(&
         let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
         let log = Arc::new(Mutex::new(log));
         tokio::spawn(serve(requests, Arc::clone(&log), delay));
-        let limits = Limits {
+        let limits = MemtableLimits {
             bytes: 16 << 10,
             log_bytes: 32 << 10,
         };

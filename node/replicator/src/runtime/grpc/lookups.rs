@@ -1,7 +1,7 @@
 //! Serves the leader's lookups of the last operations of subjects, which it needs to decide conditions.
 
 use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::subjects::{NotLookedUp, SubjectIndex};
+use raftlog_history::subjects::{SubjectIndex, SubjectLookupError};
 use raftlog_proto::error::status;
 use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
@@ -39,13 +39,13 @@ pub(super) async fn serve(
             first_index: found.first.0,
             searched_through: found.through.0,
         }),
-        Err(NotLookedUp::Late) => {
+        Err(SubjectLookupError::TimedOut) => {
             let message = format!(
                 "this replicator has not received and indexed the operations through {} yet: ask again later",
                 request.through
             );
             Err(status(Code::Unavailable, reason::BACKPRESSURE, message))
         }
-        Err(NotLookedUp::Stopping) => Err(wire::stopping()),
+        Err(SubjectLookupError::Stopping) => Err(wire::stopping()),
     }
 }

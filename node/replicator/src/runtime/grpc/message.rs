@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_history::committed::ReadError;
-use raftlog_history::reader::{Batch, Cursor, Span};
+use raftlog_history::committed::LogReadError;
+use raftlog_history::reader::{ReadBatch, ReadBatchSpan, ReadCursor};
 use raftlog_net::budget::MemoryBudget;
 use raftlog_net::streams::PacedBodyWriter;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
@@ -23,16 +23,16 @@ const EVICTION_GRACE_PERIOD: Duration = Duration::from_millis(20);
 /// A gRPC message: its prefix, its operations, and its other fields.
 pub(super) struct OutgoingReadMessage {
     prefix: [u8; PREFIX_BYTES],
-    span: Option<Span>,
+    span: Option<ReadBatchSpan>,
     /// The operations while they are in memory, and until when they stay there in any case.
-    batch: Option<(Batch, Instant)>,
+    batch: Option<(ReadBatch, Instant)>,
     fields: Vec<u8>,
     /// Number of bytes that were passed to the connection.
     sent: usize,
 }
 
 impl OutgoingReadMessage {
-    pub(super) fn new(batch: Option<Batch>, fields: Vec<u8>) -> Self {
+    pub(super) fn new(batch: Option<ReadBatch>, fields: Vec<u8>) -> Self {
         let span = batch.as_ref().map(|batch| batch.span);
         Self {
             prefix: prefix(span.map_or(0, |span| span.bytes) + fields.len()),
@@ -47,15 +47,15 @@ impl OutgoingReadMessage {
     pub(super) async fn send(
         &mut self,
         writer: &mut PacedBodyWriter,
-        cursor: &Cursor,
+        cursor: &ReadCursor,
         copies: &Arc<MemoryBudget>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), LogReadError> {
         while self.unsent() > 0 {
             if let Some((batch, kept_until)) = &self.batch {
                 tokio::select! {
                     biased;
                     () = writer.ready() => {}
-                    () = batch.wanted(*kept_until) => self.batch = None,
+                    () = batch.eviction_requested(*kept_until) => self.batch = None,
                 }
             }
             writer.ready().await;

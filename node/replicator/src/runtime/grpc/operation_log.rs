@@ -29,9 +29,11 @@ use std::time::Duration;
 use raftlog_access::{ReadAuthorizer, ReadVisibility};
 use raftlog_application::attributes::check_subject;
 use raftlog_history::committed::CommittedLog as _;
-use raftlog_history::committed::ReadError;
-use raftlog_history::reader::{Cursor, Hashes, Lane, OperationReader, Token};
-use raftlog_history::subjects::Filter;
+use raftlog_history::committed::LogReadError;
+use raftlog_history::reader::{
+    HashVisibility, OperationReader, ParsedResumeToken, ReadBudgetLane, ReadCursor,
+};
+use raftlog_history::subjects::SubjectFilter;
 use raftlog_net::budget::ClientFairnessKey;
 use raftlog_net::listener::CallerConnection;
 use raftlog_net::streams::grpc::{PlaceholderStream, prefix, respond};
@@ -109,10 +111,10 @@ impl OperationLogService {
     fn cursor(
         &self,
         from: OperationIndex,
-        filter: Option<Filter>,
+        filter: Option<SubjectFilter>,
         visibility: ReadVisibility,
         slot: &StreamSlot,
-    ) -> Cursor {
+    ) -> ReadCursor {
         let cursor = self.spawner.reader.read(from, filter);
         cursor.in_lane(lane(slot)).with_hashes(hashes(visibility))
     }
@@ -130,7 +132,7 @@ impl OperationLogService {
             .log()
             .look_up(from)
             .await?
-            .ok_or(ReadError::Stopping)?;
+            .ok_or(LogReadError::Stopping)?;
         if from == to
             && prefixes
                 .iter()
@@ -147,7 +149,7 @@ impl OperationLogService {
 pub(super) async fn read_index(handle: &ReplicatorCoreHandle) -> Result<OperationIndex, Status> {
     match timeout(READ_INDEX_MAX, handle.read_index()).await {
         Ok(Ok(Ok(index))) => Ok(index),
-        Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(ReadError::Busy(busy.into()).into()),
+        Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(LogReadError::Busy(busy.into()).into()),
         Ok(Ok(Err(no_leader @ ReadIndexError::NoLeader))) => Err(no_leader_status(&no_leader)),
         Ok(Err(ReplicatorShutdownError)) => Err(wire::stopping()),
         Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
@@ -170,8 +172,8 @@ impl OperationLog for OperationLogService {
         let slot = watchers.slot(StreamSlotKind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
             ("", _) => None,
-            (token, 0) if visibility == ReadVisibility::Full => Some(Token::parse(token)?),
-            (token, 0) => Some(Token::parse(token)?.without_hash()),
+            (token, 0) if visibility == ReadVisibility::Full => Some(ParsedResumeToken::parse(token)?),
+            (token, 0) => Some(ParsedResumeToken::parse(token)?.without_hash()),
             _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
         let mut from = token.map_or(OperationIndex(request.from_index.max(1)), |token| token.next());
@@ -189,7 +191,7 @@ impl OperationLog for OperationLogService {
             if let Some(token) = token {
                 token.check(reader.log()).await?;
             }
-            reader.held_from(from, filter.as_ref())?;
+            reader.first_readable_from(from, filter.as_ref())?;
         }
         let mut cursor = self.cursor(from, filter, visibility, &slot).with_tokens();
         if request.until_current {
@@ -228,7 +230,7 @@ impl OperationLog for OperationLogService {
         let since = since(request.since_micros);
         // With `last` or a time, whether dropped operations matter is known only later.
         if last.is_none() && since.is_none() {
-            reader.held_from(from, filter.as_ref())?;
+            reader.first_readable_from(from, filter.as_ref())?;
         }
         let slot = watchers.slot(StreamSlotKind::of_read(&request), peer)?;
         let commit = self.readable(request.allow_stale).await?;
@@ -248,7 +250,7 @@ impl OperationLog for OperationLogService {
                 .start_of_last(from, to, filter.as_ref(), last, lane(&slot))
                 .await?;
         } else {
-            reader.held_from(from, filter.as_ref())?;
+            reader.first_readable_from(from, filter.as_ref())?;
         }
         let call = ReadStreamOptions {
             needs_message: filter.is_some() || limit.or(last).is_some() || since.is_some(),
@@ -334,16 +336,16 @@ fn relayed_client<M>(request: &Request<M>) -> Option<ClientFairnessKey> {
     number.to_str().ok()?.parse().ok().map(ClientFairnessKey)
 }
 
-fn hashes(visibility: ReadVisibility) -> Hashes {
+fn hashes(visibility: ReadVisibility) -> HashVisibility {
     match visibility {
-        ReadVisibility::Full => Hashes::Shown,
-        ReadVisibility::Limited | ReadVisibility::LimitedToOne => Hashes::Hidden,
+        ReadVisibility::Full => HashVisibility::Shown,
+        ReadVisibility::Limited | ReadVisibility::LimitedToOne => HashVisibility::Hidden,
     }
 }
 
 /// `None` if the request has no filter.
-fn filter(subjects: &[String], prefixes: &[String]) -> Result<Option<Filter>, Status> {
-    Filter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))
+fn filter(subjects: &[String], prefixes: &[String]) -> Result<Option<SubjectFilter>, Status> {
+    SubjectFilter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))
 }
 
 /// `None` if the request has no time.
@@ -352,11 +354,11 @@ fn since(micros: u64) -> Option<UnixMicros> {
 }
 
 /// The lane of a call, unless it is at the end of the log.
-fn lane(slot: &StreamSlot) -> Lane {
+fn lane(slot: &StreamSlot) -> ReadBudgetLane {
     if slot.is_reserved() {
-        Lane::Reserved
+        ReadBudgetLane::Reserved
     } else {
-        Lane::Behind
+        ReadBudgetLane::CatchUp
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftlog_application::attributes::Envelope;
 use raftlog_executors::AwaitedResults;
-use raftlog_history::AuditStatus;
+use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -78,7 +78,7 @@ impl ReplicatorService {
         let audit = self.shared.handle.status().audit;
         let operations = CommittedLog::fetch(&self.shared.handle, first, last, COPIED_BYTES_MAX).await?;
         let mut copied = CopiedOperations::new(&operations, commit);
-        copied.is_audited = audit == AuditStatus::Passed;
+        copied.is_audited = audit == ErasureAuditStatus::Passed;
         Ok(HistoryPart {
             through_index: copied.last.0,
             copied: Some(copied.into()),

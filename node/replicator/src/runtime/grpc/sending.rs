@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use raftlog_history::committed::ReadError;
-use raftlog_history::reader::{Batch, Cursor, OperationReader, Step, Token};
+use raftlog_history::committed::LogReadError;
+use raftlog_history::reader::{CursorStep, OperationReader, ParsedResumeToken, ReadBatch, ReadCursor};
 use raftlog_net::streams::grpc::{PlaceholderStream, respond};
 use raftlog_net::streams::{PacedBodyWriter, StreamSlot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
@@ -43,7 +43,7 @@ pub(super) struct ReadStreamOptions {
     /// Absent for a read.
     pub(super) watch: Option<WatchRegistration>,
     /// The token that continues after the operations that were sent, once it is known.
-    pub(super) token: Option<Token>,
+    pub(super) token: Option<ParsedResumeToken>,
     /// The operation of the client's token is not known to be in this log yet.
     pub(super) is_unchecked: bool,
     /// The watch gets no operation until a leader has confirmed that this replicator has all erasures.
@@ -60,7 +60,7 @@ pub(super) struct ReadStreamOptions {
 struct ReadStreamTask {
     spawner: Arc<ReadStreamSpawner>,
     options: ReadStreamOptions,
-    cursor: Cursor,
+    cursor: ReadCursor,
     outlet: PacedBodyWriter,
     /// The last message that was begun.
     message: Option<OutgoingReadMessage>,
@@ -76,7 +76,7 @@ impl ReadStreamSpawner {
     pub(super) fn start<M>(
         self: &Arc<Self>,
         slot: &Arc<StreamSlot>,
-        cursor: Cursor,
+        cursor: ReadCursor,
         options: ReadStreamOptions,
     ) -> Response<PlaceholderStream<M>> {
         let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
@@ -104,7 +104,7 @@ impl ReadStreamTask {
         let mut ended = tokio::select! {
             ended = self.send_all() => ended,
             () = &mut closed => return,
-            () = sender.stopping.cancelled() => Err(ReadError::Stopping.into()),
+            () = sender.stopping.cancelled() => Err(LogReadError::Stopping.into()),
         };
         self.options.watch = None;
         if let Err(status) = &ended {
@@ -137,16 +137,16 @@ impl ReadStreamTask {
             let step = self.cursor.step().await?;
             if let Some(watch) = &self.options.watch {
                 match &step {
-                    Step::Found(batch) => watch.set_next(batch.span.first),
-                    Step::Idle if self.cursor.has_filter() => watch.set_idle(),
-                    Step::Passed | Step::Idle => watch.set_next(self.cursor.next()),
+                    CursorStep::Found(batch) => watch.set_next(batch.span.first),
+                    CursorStep::Idle if self.cursor.has_filter() => watch.set_idle(),
+                    CursorStep::NoMatch | CursorStep::Idle => watch.set_next(self.cursor.next()),
                 }
             }
             match step {
-                Step::Found(batch) => self.send(Some(batch)).await?,
+                CursorStep::Found(batch) => self.send(Some(batch)).await?,
                 _ if self.is_due(&step) => self.send(None).await?,
-                Step::Passed => {}
-                Step::Idle => {
+                CursorStep::NoMatch => {}
+                CursorStep::Idle => {
                     let committed_at = self.cursor.committed_at();
                     let idle = self.idle(committed_at);
                     tokio::select! {
@@ -181,7 +181,7 @@ impl ReadStreamTask {
     }
 
     /// Waits until the operation of a token is known to be in this log.
-    async fn check(&mut self, token: Token) -> Result<(), Status> {
+    async fn check(&mut self, token: ParsedResumeToken) -> Result<(), Status> {
         let reader = Arc::clone(&self.spawner.reader);
         match self.cursor.end() {
             // The token is beyond the end of the read. Only its cluster can be checked.
@@ -202,12 +202,12 @@ impl ReadStreamTask {
     }
 
     /// Whether a step that has found nothing is followed by a message.
-    fn is_due(&self, step: &Step) -> bool {
+    fn is_due(&self, step: &CursorStep) -> bool {
         let is_first = self.message.is_none();
         let silence = self.sent_at.elapsed();
         if self.cursor.end().is_none() {
             // The first message is sent at once, because some proxies hold back the start of a response until then.
-            let begins = is_first && matches!(step, Step::Idle);
+            let begins = is_first && matches!(step, CursorStep::Idle);
             begins && (self.options.needs_message || self.options.keep_alive)
                 || self.options.keep_alive && silence >= KEEP_ALIVE_INTERVAL
         } else {
@@ -234,14 +234,14 @@ impl ReadStreamTask {
     }
 
     /// Sends a message, and waits until the connection has written it. No operation is kept for a client that does not read.
-    async fn send(&mut self, batch: Option<Batch>) -> Result<(), Status> {
+    async fn send(&mut self, batch: Option<ReadBatch>) -> Result<(), Status> {
         let fields = self.fields().await;
         let message = self.message.insert(OutgoingReadMessage::new(batch, fields));
         self.sent_at = Instant::now();
         tokio::select! {
             biased;
             sent = message.send(&mut self.outlet, &self.cursor, self.spawner.reader.copies()) => sent?,
-            dropped = self.cursor.overtaken(), if !self.cursor.is_done() => return Err(dropped.into()),
+            dropped = self.cursor.overtaken_by_retention(), if !self.cursor.is_done() => return Err(dropped.into()),
         }
         // The progress is recorded only after the write, so that a message that the client does not take counts as lag.
         if let Some(watch) = &self.options.watch {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_history::AuditStatus;
-use raftlog_history::committed::ReadError;
+use raftlog_history::ErasureAuditStatus;
+use raftlog_history::committed::LogReadError;
 use raftlog_proto::error::{no_longer_held, status};
 use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
@@ -45,7 +45,7 @@ pub(in crate::runtime) fn log_status(
                 remaining_bytes: kept.unverified_bytes,
                 damaged_first: kept.damaged_first,
                 damaged_last: kept.damaged_last,
-                audit_pending: status.audit != AuditStatus::Passed,
+                audit_pending: status.audit != ErasureAuditStatus::Passed,
             }),
     }
 }
@@ -99,7 +99,7 @@ pub(in crate::runtime) fn consumer_rejected(
 }
 
 pub(in crate::runtime) fn stopping() -> tonic::Status {
-    ReadError::Stopping.into()
+    LogReadError::Stopping.into()
 }
 
 pub(in crate::runtime) fn malformed(malformed: MalformedReplicationMessage) -> tonic::Status {

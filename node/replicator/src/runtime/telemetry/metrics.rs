@@ -8,7 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_executors::{ExecuteOn, ExecutorKind};
-use raftlog_history::AuditStatus;
+use raftlog_history::ErasureAuditStatus;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
 
@@ -149,7 +149,7 @@ impl ReplicatorMetrics {
         let scrubbed_at = history.scrubbed_at.unwrap_or_default();
         self.scrubbed_at.set(number(scrubbed_at.since_1970().as_secs()));
         self.erasure_audit
-            .set(i64::from(status.audit != AuditStatus::Passed));
+            .set(i64::from(status.audit != ErasureAuditStatus::Passed));
         self.chunk_bytes.set(number(status.chunk_bytes));
         self.sealed.set(number(history.sealed_through.0));
         self.chunk_damaged.set(i64::from(history.damaged.is_some()));

@@ -1,9 +1,9 @@
-//! Finds files that have changed without the replicator: by rot, or because an administrator has deleted them or put them back.
+//! Finds files that have changed outside the replicator: by bit rot, or because an administrator has deleted or restored them.
 //!
 //! | check | reads | finds |
 //! | --- | --- | --- |
 //! | probe | the heads of a few chunks at each tick | a missing, foreign or outdated file, soon |
-//! | scrub | all chunks, at the rate of [`Op::Scan`] | any changed byte |
+//! | scrub | all chunks, at the rate of [`DiskIoOp::Scan`] | any changed byte |
 //! | recheck | one damaged chunk at each tick | a file that was put back |
 
 use std::ops::Bound;
@@ -15,11 +15,11 @@ use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::{DiskError, Op, Outcome};
 use raftlog_time::UnixMicros;
 
-use super::damaged::{Problem, check_head, check_whole, file_of};
-use super::row::{StoredChunk, chunks_among};
-use super::verification::Verification;
-use super::{Chunks, Task, data_of};
-use crate::log::durable_state::Sealed;
+use super::catalog::{StoredChunk, chunks_among};
+use super::damaged::{ChunkFileError, check_head, check_whole, file_of};
+use super::verification::ChunkVerification;
+use super::{ChunkIoTask, ChunkStore, data_of};
+use crate::log::durable_state::SealedHistoryState;
 
 /// This many chunks are probed at a time, in turn.
 const PROBES: usize = 16;
@@ -41,7 +41,7 @@ impl ChunkCheck {
         matches!(self, Self::Probe(_))
     }
 
-    /// The chunk whose file it judges.
+    /// The chunk whose file is checked.
     pub(super) fn chunk(self) -> Option<ChunkRange> {
         match self {
             Self::Probe(chunk) | Self::Recheck(chunk, _) => Some(chunk),
@@ -51,7 +51,7 @@ impl ChunkCheck {
     }
 }
 
-impl Chunks {
+impl ChunkStore {
     /// Begins the checks that are due.
     pub(in crate::log) fn tick(&mut self, now: UnixMicros, scrub_interval: Duration) {
         self.scrubs.tick(now, scrub_interval);
@@ -71,7 +71,7 @@ impl Chunks {
         &self,
         chunk: ChunkRange,
         bytes: &[u8],
-    ) -> Result<ChunkHeader, Problem> {
+    ) -> Result<ChunkHeader, ChunkFileError> {
         let head = ChunkHeader::decode(bytes)?;
         check_head(&head, self.owner, chunk)?;
         self.manifest.check(&head)?;
@@ -92,7 +92,7 @@ impl Chunks {
             ChunkCheck::Listing => self.listed(result),
             ChunkCheck::Probe(chunk) => {
                 match data_of(result).and_then(|bytes| self.current_head(chunk, &bytes)) {
-                    Ok(_) | Err(Problem::Unreadable(_)) => {}
+                    Ok(_) | Err(ChunkFileError::Unreadable(_)) => {}
                     Err(problem) => self.checked(chunk, Err(problem)),
                 }
             }
@@ -106,10 +106,10 @@ impl Chunks {
                     .ok()
                     .and_then(|bytes| ChunkHeader::decode(&bytes).ok());
                 let recheck = ChunkCheck::Recheck(chunk, next.map(|next| next.before));
-                self.start(Task::Check(recheck), self.scan(chunk));
+                self.start(ChunkIoTask::Check(recheck), self.scan(chunk));
             }
             ChunkCheck::Recheck(chunk, end) => {
-                let verdict = self.judge_whole(chunk, end, data_of(result));
+                let verdict = self.verify_whole(chunk, end, data_of(result));
                 let is_sound = verdict.is_ok();
                 self.checked(chunk, verdict);
                 // Files are often put back together.
@@ -120,26 +120,26 @@ impl Chunks {
         }
     }
 
-    fn judge_whole(
+    fn verify_whole(
         &self,
         chunk: ChunkRange,
         end: Option<OperationPosition>,
-        bytes: Result<Bytes, Problem>,
-    ) -> Result<(), Problem> {
+        bytes: Result<Bytes, ChunkFileError>,
+    ) -> Result<(), ChunkFileError> {
         let head = check_whole(&bytes?, self.owner, chunk)?;
         let is_other_history = match end {
             Some(end) => end != head.last,
-            None => self.damaged.get(&chunk) == Some(&Problem::OtherHistory),
+            None => self.damaged.get(&chunk) == Some(&ChunkFileError::DivergedHistory),
         };
         if is_other_history {
-            return Err(Problem::OtherHistory);
+            return Err(ChunkFileError::DivergedHistory);
         }
         self.manifest.check(&head)
     }
 
     fn checks(&self) -> impl Iterator<Item = ChunkCheck> {
         self.in_flight.values().filter_map(|task| match task {
-            Task::Check(check) => Some(*check),
+            ChunkIoTask::Check(check) => Some(*check),
             _ => None,
         })
     }
@@ -154,18 +154,18 @@ impl Chunks {
         if self.checks().any(|check| check.is_probe()) {
             return;
         }
-        let turn: Vec<_> = self.row.in_turn_after(self.probed).take(PROBES).collect();
+        let turn: Vec<_> = self.catalog.round_robin_after(self.probed).take(PROBES).collect();
         for chunk in turn {
             self.probed = chunk.last;
             if !self.damaged.contains_key(&chunk) {
-                self.start(Task::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+                self.start(ChunkIoTask::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
             }
         }
     }
 
     pub(in crate::log) fn list(&mut self) {
         if !self.checks().any(|check| matches!(check, ChunkCheck::Listing)) {
-            self.start(Task::Check(ChunkCheck::Listing), Op::List);
+            self.start(ChunkIoTask::Check(ChunkCheck::Listing), Op::List);
         }
     }
 
@@ -178,15 +178,15 @@ impl Chunks {
             }
         }
         if self.scrubs.is_due() {
-            self.begin_scrub(Sealed::through(self.end));
+            self.begin_scrub(SealedHistoryState::through(self.end));
         }
         self.recheck_next();
     }
 
     fn note_file(&mut self, file: StoredChunk) {
         let chunk = file.range;
-        if self.row.contains(chunk) {
-            self.row.resize(chunk, file.bytes);
+        if self.catalog.contains(chunk) {
+            self.catalog.resize(chunk, file.bytes);
             let differs = self
                 .manifest
                 .get(chunk)
@@ -195,18 +195,18 @@ impl Chunks {
                 && !self.damaged.contains_key(&chunk)
                 && self.checks().filter(ChunkCheck::is_probe).count() < 2 * PROBES
             {
-                self.start(Task::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
+                self.start(ChunkIoTask::Check(ChunkCheck::Probe(chunk)), read_head(chunk));
             }
             return;
         }
         // Only their files tell where missing chunks end.
-        let replaced = self.row.covering(chunk);
+        let replaced = self.catalog.covering(chunk);
         if replaced.is_empty()
             || replaced
                 .iter()
-                .any(|known| self.problem_of(*known) != Some(&Problem::Missing))
+                .any(|known| self.problem_of(*known) != Some(&ChunkFileError::Missing))
         {
-            if self.row.find(chunk.first).is_some() {
+            if self.catalog.find(chunk.first).is_some() {
                 self.stray = Some(chunk);
             }
             return;
@@ -214,24 +214,27 @@ impl Chunks {
         for known in &replaced {
             self.damaged.remove(known);
         }
-        for part in self.row.insert_among_missing(file) {
-            self.damaged.insert(part, Problem::Missing);
+        for part in self.catalog.insert_among_missing(file) {
+            self.damaged.insert(part, ChunkFileError::Missing);
         }
     }
 
-    pub(super) fn begin_scrub(&mut self, sealed: Sealed) {
+    pub(super) fn begin_scrub(&mut self, sealed: SealedHistoryState) {
         self.scrubs.begin();
-        self.verification = Verification::new(sealed, &self.row);
+        self.verification = ChunkVerification::new(sealed, &self.catalog);
         self.continue_scrub();
     }
 
     pub(super) fn continue_scrub(&mut self) {
         let is_resumed = self.verification.is_resumed;
-        if let Some(chunk) = self.verification.next(&self.row) {
-            return self.start(Task::Check(ChunkCheck::Scrub(chunk)), self.scan(chunk.range));
+        if let Some(chunk) = self.verification.next(&self.catalog) {
+            return self.start(
+                ChunkIoTask::Check(ChunkCheck::Scrub(chunk)),
+                self.scan(chunk.range),
+            );
         }
         if is_resumed {
-            self.verification = Verification::new(Sealed::through(self.end), &self.row);
+            self.verification = ChunkVerification::new(SealedHistoryState::through(self.end), &self.catalog);
             return self.continue_scrub();
         }
         self.scrubs.finish();
@@ -257,17 +260,20 @@ impl Chunks {
             return;
         }
         self.rechecked = Some(chunk);
-        let end = match self.row.find(chunk.last + 1) {
+        let end = match self.catalog.find(chunk.last + 1) {
             Some(next) if self.damaged.contains_key(&next.range) => None,
             Some(next) => {
                 return self.start(
-                    Task::Check(ChunkCheck::BeforeRecheck(chunk)),
+                    ChunkIoTask::Check(ChunkCheck::BeforeRecheck(chunk)),
                     read_head(next.range),
                 );
             }
             None => Some(self.end),
         };
-        self.start(Task::Check(ChunkCheck::Recheck(chunk, end)), self.scan(chunk));
+        self.start(
+            ChunkIoTask::Check(ChunkCheck::Recheck(chunk, end)),
+            self.scan(chunk),
+        );
     }
 }
 

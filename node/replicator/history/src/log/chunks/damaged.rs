@@ -1,4 +1,4 @@
-//! A chunk that cannot be read. It counts as sound again once its file is put back.
+//! A chunk that cannot be read. It counts as healthy again once its file is restored.
 
 use raftlog_chunk::{ChunkCorruption, ChunkHeader};
 use raftlog_raft::ids::MemberId;
@@ -20,11 +20,11 @@ pub fn file_of(chunk: ChunkRange) -> FileName {
 pub struct DamagedChunk {
     /// The chunk. Missing chunks that adjoin count as one.
     pub chunk: ChunkRange,
-    pub(super) problem: Problem,
+    pub(super) problem: ChunkFileError,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(in crate::log) enum Problem {
+pub(in crate::log) enum ChunkFileError {
     #[error("it is missing")]
     Missing,
     #[error(transparent)]
@@ -32,18 +32,18 @@ pub(in crate::log) enum Problem {
     #[error(transparent)]
     Invalid(#[from] ChunkCorruption),
     #[error("it belongs to another data directory")]
-    OtherOwner,
+    OwnerMismatch,
     #[error("it holds other operations than its name says")]
-    OtherRange,
+    RangeMismatch,
     #[error("it belongs to another history than the operations after it")]
-    OtherHistory,
+    DivergedHistory,
     #[error("it was damaged before this start, and is not checked again yet")]
-    Remembered,
+    DamagedBeforeStart,
     #[error("it is older than an erasure")]
     Outdated,
 }
 
-impl Problem {
+impl ChunkFileError {
     fn remedy(&self) -> &'static str {
         if *self == Self::Outdated {
             return "wait until this one has erased the data again, which 'raftctl erase status' shows";
@@ -53,7 +53,7 @@ impl Problem {
     }
 }
 
-impl From<DiskError> for Problem {
+impl From<DiskError> for ChunkFileError {
     fn from(error: DiskError) -> Self {
         match error.kind {
             DiskErrorKind::Missing | DiskErrorKind::Lost => Self::Missing,
@@ -67,18 +67,22 @@ pub(in crate::log) fn check_head(
     head: &ChunkHeader,
     owner: MemberId,
     chunk: ChunkRange,
-) -> Result<(), Problem> {
+) -> Result<(), ChunkFileError> {
     if head.owner != owner.get() {
-        return Err(Problem::OtherOwner);
+        return Err(ChunkFileError::OwnerMismatch);
     }
     if head.before.index != chunk.first - 1 || head.last.index != chunk.last {
-        return Err(Problem::OtherRange);
+        return Err(ChunkFileError::RangeMismatch);
     }
     Ok(())
 }
 
 /// Checks every byte of a file, and that it is the expected chunk.
-pub(super) fn check_whole(bytes: &[u8], owner: MemberId, chunk: ChunkRange) -> Result<ChunkHeader, Problem> {
+pub(super) fn check_whole(
+    bytes: &[u8],
+    owner: MemberId,
+    chunk: ChunkRange,
+) -> Result<ChunkHeader, ChunkFileError> {
     let (head, _) = raftlog_chunk::verify(bytes)?;
     check_head(&head, owner, chunk)?;
     Ok(head)

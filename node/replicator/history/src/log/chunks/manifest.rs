@@ -16,8 +16,8 @@ use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::damaged::Problem;
-use super::row::{head_of, list_files};
+use super::catalog::{head_of, list_files};
+use super::damaged::ChunkFileError;
 
 /// A [`ManifestRecord`], and its XXH3 as a little-endian u64. The seed is the ID of the directory.
 const FILE: FileName = FileName::named("erasure-manifest");
@@ -105,7 +105,7 @@ impl ManifestRecord {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-enum WriteState {
+enum ManifestWriteState {
     #[default]
     Idle,
     InFlight,
@@ -120,11 +120,11 @@ pub(in crate::log) struct ErasureManifest {
     /// The file that is about to replace a listed one. After a crash, the chunk may have either.
     announced: Option<ChunkFingerprint>,
     needs_write: bool,
-    write: WriteState,
+    write: ManifestWriteState,
 }
 
 impl ErasureManifest {
-    /// The manifest of a directory whose chunks obey the erasures up to `erased_through`.
+    /// The manifest of a directory in whose chunks the erasures up to `erased_through` are applied.
     pub(super) fn load(disk: &mut dyn Disk, owner: MemberId, erased_through: OperationIndex) -> Self {
         let record = ManifestRecord::load(disk, owner).unwrap_or_default();
         let mut manifest = Self::default();
@@ -163,10 +163,10 @@ impl ErasureManifest {
     }
 
     /// Checks that this is the head of its chunk's current file.
-    pub(super) fn check(&self, head: &ChunkHeader) -> Result<(), Problem> {
+    pub(super) fn check(&self, head: &ChunkHeader) -> Result<(), ChunkFileError> {
         let found = ChunkFingerprint::of(head);
         match self.get(found.chunk()) {
-            Some(current) if current != found => Err(Problem::Outdated),
+            Some(current) if current != found => Err(ChunkFileError::Outdated),
             _ => Ok(()),
         }
     }
@@ -203,23 +203,23 @@ impl ErasureManifest {
     }
 
     pub(in crate::log) fn is_stored(&self) -> bool {
-        !self.needs_write && self.write == WriteState::Idle
+        !self.needs_write && self.write == ManifestWriteState::Idle
     }
 
     pub(in crate::log) fn lacks_space(&self) -> bool {
-        self.write == WriteState::LacksSpace
+        self.write == ManifestWriteState::LacksSpace
     }
 
     /// The disk may have space again.
     pub(in crate::log) fn retry(&mut self) {
         if self.lacks_space() {
-            self.write = WriteState::Idle;
+            self.write = ManifestWriteState::Idle;
         }
     }
 
     /// The write that is due, whose result belongs to [`ErasureManifest::written`].
     pub(super) fn next_write(&mut self, owner: MemberId) -> Option<Op> {
-        if !self.needs_write || self.write != WriteState::Idle {
+        if !self.needs_write || self.write != ManifestWriteState::Idle {
             return None;
         }
         let record = ManifestRecord {
@@ -231,17 +231,17 @@ impl ErasureManifest {
             announced: self.announced,
         };
         self.needs_write = false;
-        self.write = WriteState::InFlight;
+        self.write = ManifestWriteState::InFlight;
         Some(record.store(owner))
     }
 
     /// An error is fatal.
     pub(super) fn written(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
         match result {
-            Ok(_) => self.write = WriteState::Idle,
+            Ok(_) => self.write = ManifestWriteState::Idle,
             Err(error) if error.kind == DiskErrorKind::Full => {
                 self.needs_write = true;
-                self.write = WriteState::LacksSpace;
+                self.write = ManifestWriteState::LacksSpace;
             }
             Err(error) => return Err(error),
         }

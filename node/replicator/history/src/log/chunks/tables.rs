@@ -8,16 +8,16 @@ use raftlog_chunk::{ChunkBlock, ChunkCorruption, ChunkHeader, ChunkTablePage, HE
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::{ChunkRange, LogOperation};
 
-use super::damaged::{Problem, check_head};
+use super::damaged::{ChunkFileError, check_head};
 use super::manifest::ErasureManifest;
-use crate::log::request::Read;
+use crate::log::request::DiskReadRequest;
 
 /// This many heads stay in memory, and as many pages. Together they take at most 4 MiB.
 const CACHED_MAX: usize = 1_024;
 
-/// The part of a chunk that a read needs next.
+/// The section of a chunk that a read needs next.
 #[derive(Debug)]
-pub(super) enum Part {
+pub(super) enum ChunkSection {
     Head,
     Page(ChunkTablePage),
     /// At least one block. They adjoin.
@@ -25,13 +25,13 @@ pub(super) enum Part {
 }
 
 /// The result of a step.
-pub(super) enum Found {
-    Next(Part),
+pub(super) enum ChunkReadStep {
+    Next(ChunkSection),
     /// At least one operation.
     Operations(Vec<LogOperation>),
 }
 
-impl Part {
+impl ChunkSection {
     pub(super) fn extent(&self) -> Range<usize> {
         match self {
             Self::Head => 0..HEADER_BYTES_MAX,
@@ -42,14 +42,14 @@ impl Part {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Tables {
-    heads: Cache<ChunkHeader>,
-    pages: Cache<Vec<ChunkBlock>>,
+pub(super) struct ChunkTableCache {
+    heads: FifoCache<ChunkHeader>,
+    pages: FifoCache<Vec<ChunkBlock>>,
 }
 
-impl Tables {
-    /// The first part for this read that is not in memory.
-    pub(super) fn first_part(&self, read: Read) -> Part {
+impl ChunkTableCache {
+    /// The first section for this read that is not in memory.
+    pub(super) fn first_section(&self, read: DiskReadRequest) -> ChunkSection {
         let blocks = self
             .pages
             .at_or_before(read.first)
@@ -59,41 +59,45 @@ impl Tables {
             .at_or_before(read.first)
             .filter(|head| read.first <= head.last.index);
         let page = head.and_then(|head| head.page_of(read.first).ok());
-        blocks.or(page.map(Part::Page)).unwrap_or(Part::Head)
+        blocks
+            .or(page.map(ChunkSection::Page))
+            .unwrap_or(ChunkSection::Head)
     }
 
-    /// Takes the bytes of a part.
+    /// Takes the bytes of a section.
     pub(super) fn take(
         &mut self,
-        read: Read,
+        read: DiskReadRequest,
         owner: MemberId,
         manifest: &ErasureManifest,
         chunk: ChunkRange,
-        part: Part,
+        part: ChunkSection,
         bytes: Bytes,
-    ) -> Result<Found, Problem> {
+    ) -> Result<ChunkReadStep, ChunkFileError> {
         match part {
-            Part::Head => {
+            ChunkSection::Head => {
                 let head = ChunkHeader::decode(&bytes)?;
                 check_head(&head, owner, chunk)?;
                 manifest.check(&head)?;
                 let page = head.page_of(read.first)?;
                 self.heads.insert(chunk.first, head);
-                Ok(Found::Next(Part::Page(page)))
+                Ok(ChunkReadStep::Next(ChunkSection::Page(page)))
             }
-            Part::Page(page) => {
+            ChunkSection::Page(page) => {
                 let blocks = page.decode(&bytes)?;
                 let next = blocks_for(read, &blocks).ok_or(ChunkCorruption::Table)?;
                 self.pages.insert(blocks[0].before.index + 1, blocks);
-                Ok(Found::Next(next))
+                Ok(ChunkReadStep::Next(next))
             }
-            Part::Blocks(blocks) => Ok(Found::Operations(operations_for(read, &blocks, bytes)?)),
+            ChunkSection::Blocks(blocks) => {
+                Ok(ChunkReadStep::Operations(operations_for(read, &blocks, bytes)?))
+            }
         }
     }
 }
 
 /// The blocks that a read needs of a page that begins at or before it; `None` if the page ends before it.
-fn blocks_for(read: Read, page: &[ChunkBlock]) -> Option<Part> {
+fn blocks_for(read: DiskReadRequest, page: &[ChunkBlock]) -> Option<ChunkSection> {
     let mut needed = Vec::new();
     let mut bytes = 0;
     for block in page.iter().filter(|block| block.last.index >= read.first) {
@@ -103,11 +107,11 @@ fn blocks_for(read: Read, page: &[ChunkBlock]) -> Option<Part> {
             break;
         }
     }
-    (!needed.is_empty()).then_some(Part::Blocks(needed))
+    (!needed.is_empty()).then_some(ChunkSection::Blocks(needed))
 }
 
 fn operations_for(
-    read: Read,
+    read: DiskReadRequest,
     blocks: &[ChunkBlock],
     mut stored: Bytes,
 ) -> Result<Vec<LogOperation>, ChunkCorruption> {
@@ -135,12 +139,12 @@ fn operations_for(
 
 /// Values by their first operation. The value that was inserted first leaves first.
 #[derive(Debug)]
-struct Cache<T> {
+struct FifoCache<T> {
     values: BTreeMap<OperationIndex, T>,
     order: VecDeque<OperationIndex>,
 }
 
-impl<T> Default for Cache<T> {
+impl<T> Default for FifoCache<T> {
     fn default() -> Self {
         Self {
             values: BTreeMap::new(),
@@ -149,7 +153,7 @@ impl<T> Default for Cache<T> {
     }
 }
 
-impl<T> Cache<T> {
+impl<T> FifoCache<T> {
     fn at_or_before(&self, index: OperationIndex) -> Option<&T> {
         self.values.range(..=index).next_back().map(|(_, value)| value)
     }

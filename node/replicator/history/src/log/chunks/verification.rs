@@ -5,29 +5,29 @@ use raftlog_chunk::ChunkHeader;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_replicate_log::OperationPosition;
 
-use super::damaged::{Problem, check_whole};
-use super::row::{Row, StoredChunk};
-use crate::log::durable_state::Sealed;
+use super::catalog::{ChunkCatalog, StoredChunk};
+use super::damaged::{ChunkFileError, check_whole};
+use crate::log::durable_state::SealedHistoryState;
 
 /// The bookmark moves after this many bytes. So each start checks all of a shorter history.
 const BOOKMARK_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Verification {
+pub(super) struct ChunkVerification {
     /// The chunks up to here are not checked yet.
     through: OperationIndex,
     /// The position at `through`, unless the chunk after it is damaged.
     expected: Option<OperationPosition>,
     pub(super) unverified_bytes: u64,
-    /// See [`Sealed::unverified`].
+    /// See [`SealedHistoryState::unverified`].
     pub(super) bookmark: OperationPosition,
     bytes_since_bookmark: u64,
     /// The walk has begun at the bookmark of an earlier process, and leaves out the newer chunks.
     pub(super) is_resumed: bool,
 }
 
-impl Verification {
-    pub(super) fn new(sealed: Sealed, row: &Row) -> Self {
+impl ChunkVerification {
+    pub(super) fn new(sealed: SealedHistoryState, row: &ChunkCatalog) -> Self {
         let is_resumed = row.find(sealed.unverified.index).is_some();
         let start = if is_resumed {
             sealed.unverified
@@ -46,7 +46,7 @@ impl Verification {
     }
 
     /// The chunk to check next.
-    pub(super) fn next(&mut self, row: &Row) -> Option<StoredChunk> {
+    pub(super) fn next(&mut self, row: &ChunkCatalog) -> Option<StoredChunk> {
         let next = row.find(self.through);
         if next.is_none() {
             *self = Self::default();
@@ -54,20 +54,20 @@ impl Verification {
         next
     }
 
-    /// Takes the contents of the chunk that [`Verification::next`] has returned.
+    /// Takes the contents of the chunk that [`ChunkVerification::next`] has returned.
     pub(super) fn check(
         &mut self,
         owner: MemberId,
         chunk: StoredChunk,
-        bytes: Result<bytes::Bytes, Problem>,
-    ) -> Result<ChunkHeader, Problem> {
+        bytes: Result<bytes::Bytes, ChunkFileError>,
+    ) -> Result<ChunkHeader, ChunkFileError> {
         let expected = self.expected.take();
         self.through = chunk.range.first - 1;
         // An erasure may have made the chunk longer.
         self.unverified_bytes = self.unverified_bytes.saturating_sub(chunk.bytes);
         let head = check_whole(&bytes?, owner, chunk.range)?;
         if expected.is_some_and(|expected| expected != head.last) {
-            return Err(Problem::OtherHistory);
+            return Err(ChunkFileError::DivergedHistory);
         }
         self.expected = Some(head.before);
         self.bytes_since_bookmark += chunk.bytes;

@@ -1,7 +1,8 @@
 //! An *audit* applies the erasures of the past again: to outdated chunks, or to all chunks if the erasure manifest is missing.
 //!
-//! Those erasures are only in the chunks, and each follows the operations that it selects. So the audit walks from the newest chunk to the
-//! oldest *suspect*, and collects them on its way. If they are too many for memory, it walks again from the first that it has left out.
+//! Past erasures are stored only in the chunks, and each follows the operations that it selects. So the audit scans from the newest chunk
+//! to the oldest *suspect* chunk, and collects the erasures on its way. If they do not fit in memory, it scans again from the first erasure
+//! that it skipped.
 //!
 //! The audit of a long history takes hours, so sealing goes on, and a pass may run between two of its chunks. After a crash it begins anew.
 
@@ -13,24 +14,24 @@ use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 use raftlog_storage::{DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
 
-use crate::effect::{Effects, LogEffect, LogNotice};
-use crate::log::Log;
-use crate::log::chunks::{ChunkFingerprint, Problem, check_head, data_of, file_of};
-use crate::log::compression::{Compression, Work};
+use crate::effect::{LogEffect, LogEffectSink, LogNotice};
+use crate::log::ReplicatorLog;
+use crate::log::chunks::{ChunkFileError, ChunkFingerprint, check_head, data_of, file_of};
+use crate::log::compression::{CompressionJob, CompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`ERASE_CHUNK`](super::ERASE_CHUNK).
 pub(in crate::log) const AUDIT_CHUNK: OpId = OpId(u64::MAX - 4);
 /// Without a manifest, reads of chunks wait for the audit, but only this many ticks: a long history must not be unavailable for hours.
-const HELD_TICKS_MAX: u64 = 5;
+const READ_DEFERRAL_TICKS_MAX: u64 = 5;
 
-/// Whether the files still obey the erasures that were carried out.
+/// Whether the completed erasures are still applied in all files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuditStatus {
+pub enum ErasureAuditStatus {
     /// No file is in doubt.
     Passed,
     /// Files are being checked, or erased again.
     Running,
-    /// A damaged file may have erased data, or an erasure that another file has to obey.
+    /// A damaged file may have erased data, or an erasure that has to be applied to another file.
     Blocked,
     /// This file is no part of the history, so no erasure reaches it.
     StrayFile(FileName),
@@ -47,12 +48,12 @@ pub(in crate::log) struct ErasureAudit {
     selectors: usize,
     /// Where the next walk begins, once this one collects no more.
     next_walk: Option<OperationIndex>,
-    step: AuditStep,
+    step: ErasureAuditStep,
     ticks: u64,
 }
 
 #[derive(Debug, Default)]
-enum AuditStep {
+enum ErasureAuditStep {
     #[default]
     NextChunk,
     Reading(ChunkRange),
@@ -67,14 +68,14 @@ enum AuditStep {
 /// The result of [`inspect`].
 #[derive(Debug)]
 pub(in crate::log) struct InspectedChunk {
-    /// Its `$erase` operations. The chunk itself has obeyed them since it was sealed.
+    /// The chunk's `$erase` operations. They were applied to the chunk itself when it was sealed.
     erasures: Vec<ErasureSelection>,
-    /// Its new bytes, unless it obeys the mask already.
+    /// The chunk's new bytes, unless the mask was already applied to it.
     rewritten: Option<Bytes>,
-    /// The file that obeys the mask.
+    /// The file with the mask applied.
     file: ChunkFingerprint,
-    /// Only a chunk with stubs can have had an earlier file.
-    has_stubs: bool,
+    /// Only a chunk with tombstones can have had an earlier file.
+    has_tombstones: bool,
 }
 
 /// Finds the erasures in a chunk, and applies those of the mask.
@@ -83,18 +84,18 @@ pub(in crate::log) fn inspect(
     owner: MemberId,
     bytes: &Bytes,
     mask: &ErasureMask,
-) -> Result<InspectedChunk, Problem> {
+) -> Result<InspectedChunk, ChunkFileError> {
     let (head, blocks) = raftlog_chunk::verify(bytes)?;
     check_head(&head, owner, chunk)?;
     let mut erasures = Vec::new();
-    let mut has_stubs = false;
+    let mut has_tombstones = false;
     let mut has_erased_data = false;
     for block in blocks {
         let mut operations = block
             .decompress(bytes.slice(block.extent()))?
             .collect::<Result<Vec<_>, _>>()?;
         has_erased_data |= mask.apply(&mut operations);
-        has_stubs |= operations.iter().any(|operation| operation.is_erased);
+        has_tombstones |= operations.iter().any(|operation| operation.is_erased);
         erasures.extend(operations.iter().filter_map(ErasureSelection::of));
     }
     let rewritten = if has_erased_data {
@@ -107,28 +108,31 @@ pub(in crate::log) fn inspect(
         erasures,
         rewritten,
         file,
-        has_stubs,
+        has_tombstones,
     })
 }
 
 impl ErasureAudit {
     /// A pass must not replace chunks meanwhile, or one would undo the work of the other.
     pub(super) fn is_within_chunk(&self) -> bool {
-        !matches!(self.step, AuditStep::NextChunk | AuditStep::LacksSpace)
+        !matches!(
+            self.step,
+            ErasureAuditStep::NextChunk | ErasureAuditStep::LacksSpace
+        )
     }
 
     pub(super) fn lacks_space(&self) -> bool {
-        matches!(self.step, AuditStep::LacksSpace)
+        matches!(self.step, ErasureAuditStep::LacksSpace)
     }
 
     /// The disk may have space again.
     pub(super) fn retry(&mut self) {
         if self.lacks_space() {
-            self.step = AuditStep::NextChunk;
+            self.step = ErasureAuditStep::NextChunk;
         }
     }
 
-    /// Makes the remaining suspects of this walk obey an erasure.
+    /// Adds an erasure to those that this walk applies to its remaining suspects.
     pub(super) fn collect(&mut self, erasure: &ErasureSelection) {
         if erasure.may_select_in(self.suspects.first, self.suspects.last) {
             Arc::make_mut(&mut self.mask).add(erasure);
@@ -146,32 +150,37 @@ impl ErasureAudit {
     }
 }
 
-impl Log {
-    /// Whether the files still obey the erasures that were carried out.
-    pub fn audit_status(&self) -> AuditStatus {
-        let is_damage = |problem: &Problem| !matches!(problem, Problem::Outdated | Problem::Remembered);
+impl ReplicatorLog {
+    /// Whether the completed erasures are still applied in all files.
+    pub fn audit_status(&self) -> ErasureAuditStatus {
+        let is_damage = |problem: &ChunkFileError| {
+            !matches!(
+                problem,
+                ChunkFileError::Outdated | ChunkFileError::DamagedBeforeStart
+            )
+        };
         let audit = self.erasures.audit.as_ref();
-        let current = audit.and_then(|audit| self.chunks.row().find(audit.position));
+        let current = audit.and_then(|audit| self.chunks.catalog().find(audit.position));
         let of_current = current.and_then(|chunk| self.chunks.problem_of(chunk.range));
         if self.chunks.problems_of_erased().chain(of_current).any(is_damage) {
-            AuditStatus::Blocked
+            ErasureAuditStatus::Blocked
         } else if self.chunks.problems_of_erased().next().is_some() || !self.chunks.manifest.is_complete() {
-            AuditStatus::Running
+            ErasureAuditStatus::Running
         } else if let Some(stray) = self
             .chunks
             .stray
             .filter(|_| self.erasures.last > OperationIndex(0))
         {
-            AuditStatus::StrayFile(file_of(stray))
+            ErasureAuditStatus::StrayFile(file_of(stray))
         } else {
-            AuditStatus::Passed
+            ErasureAuditStatus::Passed
         }
     }
 
     pub(in crate::log) fn tick_audit(&mut self) {
         if let Some(audit) = &mut self.erasures.audit {
             audit.ticks += 1;
-            if audit.ticks > HELD_TICKS_MAX {
+            if audit.ticks > READ_DEFERRAL_TICKS_MAX {
                 self.chunks.release_reads();
             }
         }
@@ -185,36 +194,36 @@ impl Log {
     }
 
     /// Completes the current chunk of an audit as far as possible.
-    pub(super) fn continue_audited_chunk(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn continue_audited_chunk(&mut self, effects: &mut dyn LogEffectSink) {
         let Some(audit) = &mut self.erasures.audit else {
             return;
         };
         match std::mem::take(&mut audit.step) {
-            AuditStep::ToInspect(chunk, bytes) => {
+            ErasureAuditStep::ToInspect(chunk, bytes) => {
                 let mask = if audit.is_suspect(chunk) {
                     Arc::clone(&audit.mask)
                 } else {
                     Arc::default()
                 };
                 let owner = self.chunks.owner;
-                effects.push(LogEffect::Compress(Compression(Work::Inspect {
+                effects.push(LogEffect::Compress(CompressionJob(CompressionJobKind::Inspect {
                     chunk,
                     owner,
                     bytes,
                     mask,
                 })));
-                audit.step = AuditStep::Inspecting;
+                audit.step = ErasureAuditStep::Inspecting;
             }
-            AuditStep::Inspected(chunk, mut inspected) => match inspected.rewritten.take() {
+            ErasureAuditStep::Inspected(chunk, mut inspected) => match inspected.rewritten.take() {
                 Some(data) => {
                     self.chunks.begin_replacement(chunk);
                     let file = file_of(chunk);
-                    effects.push(LogEffect::Notice(LogNotice::ErasesAgain {
+                    effects.push(LogEffect::Notice(LogNotice::ReapplyingErasure {
                         node: self.config.node,
                         file,
                     }));
                     effects.push(LogEffect::Disk(AUDIT_CHUNK, Op::Replace { file, data }));
-                    audit.step = AuditStep::Storing(chunk, inspected);
+                    audit.step = ErasureAuditStep::Storing(chunk, inspected);
                 }
                 None => self.audited(chunk, &inspected),
             },
@@ -223,21 +232,25 @@ impl Log {
     }
 
     /// Begins an audit that is due, or the next chunk of one.
-    pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn audit_next_chunk(&mut self, effects: &mut dyn LogEffectSink) {
         self.begin_audit_when_due();
         while !self.erasures.is_replacing()
             && let Some(audit) = &mut self.erasures.audit
-            && matches!(audit.step, AuditStep::NextChunk)
+            && matches!(audit.step, ErasureAuditStep::NextChunk)
         {
-            let next = self.chunks.row().find(audit.position).map(|chunk| chunk.range);
+            let next = self
+                .chunks
+                .catalog()
+                .find(audit.position)
+                .map(|chunk| chunk.range);
             let Some(chunk) = next.filter(|chunk| chunk.last >= audit.suspects.first) else {
                 self.end_walk();
                 continue;
             };
             match self.chunks.problem_of(chunk) {
-                None | Some(Problem::Outdated | Problem::Remembered) => {
+                None | Some(ChunkFileError::Outdated | ChunkFileError::DamagedBeforeStart) => {
                     effects.push(LogEffect::Disk(AUDIT_CHUNK, self.chunks.scan(chunk)));
-                    audit.step = AuditStep::Reading(chunk);
+                    audit.step = ErasureAuditStep::Reading(chunk);
                 }
                 // The chunk may have erasures, so the audit waits until its file is put back.
                 Some(_) => return self.chunks.release_reads(),
@@ -255,7 +268,7 @@ impl Log {
             };
             outdated
         } else {
-            self.chunks.hold_reads();
+            self.chunks.defer_reads();
             ChunkRange {
                 first: OperationIndex(1),
                 last: self.erasures.last,
@@ -268,7 +281,7 @@ impl Log {
             mask: Arc::default(),
             selectors: 0,
             next_walk: None,
-            step: AuditStep::NextChunk,
+            step: ErasureAuditStep::NextChunk,
             ticks: 0,
         };
         // A pass has applied these, but they are not sealed yet.
@@ -298,17 +311,17 @@ impl Log {
         result: Result<Outcome, DiskError>,
     ) -> Result<(), DiskError> {
         match std::mem::take(&mut self.audit().step) {
-            AuditStep::Reading(chunk) => match data_of(result) {
-                Ok(bytes) => self.audit().step = AuditStep::ToInspect(chunk, bytes),
+            ErasureAuditStep::Reading(chunk) => match data_of(result) {
+                Ok(bytes) => self.audit().step = ErasureAuditStep::ToInspect(chunk, bytes),
                 Err(problem) => self.inspected(chunk, Err(problem)),
             },
-            AuditStep::Storing(chunk, inspected) => {
+            ErasureAuditStep::Storing(chunk, inspected) => {
                 self.chunks
                     .end_replacement(result.is_ok().then_some(inspected.file.bytes));
                 match result {
                     Ok(_) => self.audited(chunk, &inspected),
                     Err(error) if error.kind == DiskErrorKind::Full => {
-                        self.audit().step = AuditStep::LacksSpace;
+                        self.audit().step = ErasureAuditStep::LacksSpace;
                     }
                     Err(error) => return Err(error),
                 }
@@ -319,17 +332,21 @@ impl Log {
     }
 
     /// Takes the result of [`inspect`].
-    pub(in crate::log) fn inspected(&mut self, chunk: ChunkRange, result: Result<InspectedChunk, Problem>) {
+    pub(in crate::log) fn inspected(
+        &mut self,
+        chunk: ChunkRange,
+        result: Result<InspectedChunk, ChunkFileError>,
+    ) {
         self.audit().step = match result {
-            Ok(inspected) => AuditStep::Inspected(chunk, inspected),
+            Ok(inspected) => ErasureAuditStep::Inspected(chunk, inspected),
             Err(problem) => {
                 self.chunks.checked(chunk, Err(problem));
-                AuditStep::NextChunk
+                ErasureAuditStep::NextChunk
             }
         };
     }
 
-    /// The file of this chunk obeys the erasures that the walk has collected.
+    /// Records that the erasures which the walk has collected are applied in the file of this chunk.
     fn audited(&mut self, chunk: ChunkRange, inspected: &InspectedChunk) {
         let selectors_max = self.config.audit_selectors_max;
         let audit = self.audit();
@@ -346,8 +363,8 @@ impl Log {
         if !audit.is_suspect(chunk) {
             return;
         }
-        let was_outdated = self.chunks.problem_of(chunk) == Some(&Problem::Outdated);
-        if inspected.has_stubs || was_outdated {
+        let was_outdated = self.chunks.problem_of(chunk) == Some(&ChunkFileError::Outdated);
+        if inspected.has_tombstones || was_outdated {
             self.chunks.manifest.insert(inspected.file);
         }
         if was_outdated {

@@ -1,4 +1,4 @@
-//! Removes erased data from the files of a replicator. Reads do not wait for that: they apply the [`Pending`] erasures.
+//! Removes erased data from the files of a replicator. Reads do not wait for that: they apply the [`PendingErasures`].
 //!
 //! A *pass* handles all erasures that are in the log when it begins:
 //!
@@ -7,7 +7,7 @@
 //! 3. The old segments are sealed, the erasures among them, and their files are removed.
 //! 4. The state records that the erasures are carried out.
 //!
-//! After a crash, the pass begins again, and finds the chunks that obey already.
+//! After a crash, the pass restarts, and detects the chunks to which the erasures are already applied.
 
 pub(crate) mod audit;
 mod pending;
@@ -19,54 +19,55 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ErasureProgress;
 use raftlog_replicate_log::erasure::PENDING_MAX;
 
-use super::Log;
-use super::sealing::Sealing;
-use crate::effect::{Effects, LogEffect, LogNotice};
+use super::ReplicatorLog;
+use super::sealing::ChunkSealingState;
+use crate::effect::{LogEffect, LogEffectSink, LogNotice};
 pub(super) use audit::AUDIT_CHUNK;
 use audit::ErasureAudit;
-pub(super) use pending::Pending;
+pub(super) use pending::PendingErasures;
+use replacing::ChunkReplacementState;
 pub(super) use replacing::ERASE_CHUNK;
-use replacing::Replacing;
-use search::Search;
+use search::ErasureChunkSearch;
 
 /// A pass begins at once when an erasure keeps this many segments from being sealed.
 const WAITING_SEGMENTS: u64 = 2;
-/// It also begins with this many erasures, well before the leader refuses more.
+/// It also begins with this many erasures, well before the leader rejects more.
 const WAITING_ERASURES: u64 = PENDING_MAX / 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Erasures {
-    pub(super) pending: Pending,
+pub(super) struct LogErasureState {
+    pub(super) pending: PendingErasures,
     /// The last committed erasure.
     pub(super) last: OperationIndex,
     /// See [`ErasureProgress::erased_through`]. It may not be on disk yet.
     pub(super) erased_through: OperationIndex,
-    /// The erasures up to here are not to wait any longer.
+    /// The erasures up to here are due, and no longer wait for others to share their pass.
     wanted_through: OperationIndex,
-    /// Every operation has obeyed the erasures up to here when it arrived, because all were copied from members that knew them.
-    pub(super) obeyed_on_arrival: OperationIndex,
-    pass: Option<Pass>,
+    /// The erasures up to here were already applied to every operation when it arrived, because all were copied from members that knew
+    /// them.
+    pub(super) applied_on_arrival: OperationIndex,
+    pass: Option<ErasurePassPhase>,
     is_blocked: bool,
     pub(super) audit: Option<ErasureAudit>,
 }
 
 #[derive(Debug)]
-enum Pass {
-    LeavingSegments,
-    Replacing(Replacing),
-    /// All chunks obey the erasures up to this operation, which is the last of the old segments.
+enum ErasurePassPhase {
+    RollingSegment,
+    Replacing(ChunkReplacementState),
+    /// The erasures up to this operation, which is the last of the old segments, are applied to all chunks.
     Sealing(OperationIndex),
 }
 
-impl Erasures {
+impl LogErasureState {
     pub(super) fn is_replacing(&self) -> bool {
-        matches!(self.pass, Some(Pass::Replacing(_)))
+        matches!(self.pass, Some(ErasurePassPhase::Replacing(_)))
     }
 
     /// A pass waits until this operation is sealed.
     pub(super) fn awaited(&self) -> Option<OperationIndex> {
         match self.pass {
-            Some(Pass::Sealing(through)) => Some(through),
+            Some(ErasurePassPhase::Sealing(through)) => Some(through),
             _ => None,
         }
     }
@@ -86,10 +87,10 @@ impl Erasures {
     }
 }
 
-impl Log {
+impl ReplicatorLog {
     /// Takes the erasures that a start has found in the segments. They have waited for an unknown time, so their pass is due.
-    pub(super) fn recover_erasures(&mut self, pending: Pending) {
-        plant!(self.config.planted, ErasureForgottenAtStart, let pending = Pending::default());
+    pub(super) fn recover_erasures(&mut self, pending: PendingErasures) {
+        plant!(self.config.planted, ErasureForgottenAtStart, let pending = PendingErasures::default());
         self.erasures.pending = pending;
         if let Some(sealed) = self.sealed {
             self.erasures.last = sealed.last_erasure;
@@ -102,20 +103,21 @@ impl Log {
             .forget_through(sealed.max(self.erasures.erased_through));
         self.erasures.wanted_through = self.erasures.last;
         if self.last().index == OperationIndex(0) {
-            self.erasures.obeyed_on_arrival = OperationIndex::MAX;
+            self.erasures.applied_on_arrival = OperationIndex::MAX;
         }
     }
 
-    /// The next operations obey the erasures up to this index. That is 0 for operations from the node's own log.
+    /// Records that the erasures up to this index are already applied to the next operations. It is 0 for operations from the node's own
+    /// log.
     pub fn note_source(&mut self, obeys_through: OperationIndex) {
         plant!(
             self.config.planted,
             CopyCountsAsErased,
             if obeys_through > OperationIndex(0) {
-                return self.erasures.obeyed_on_arrival = OperationIndex::MAX;
+                return self.erasures.applied_on_arrival = OperationIndex::MAX;
             }
         );
-        self.erasures.obeyed_on_arrival = self.erasures.obeyed_on_arrival.min(obeys_through);
+        self.erasures.applied_on_arrival = self.erasures.applied_on_arrival.min(obeys_through);
     }
 
     pub(super) fn commit_erasures(&mut self) {
@@ -124,7 +126,7 @@ impl Log {
         let erasures = &mut self.erasures;
         while let Some(index) = erasures.pending.commit_next(commit) {
             erasures.last = erasures.last.max(index);
-            if index <= erasures.obeyed_on_arrival {
+            if index <= erasures.applied_on_arrival {
                 erasures.pending.forget_through(index);
                 erasures.erased_through = index;
                 self.chunks.manifest.advance(index);
@@ -132,7 +134,7 @@ impl Log {
         }
     }
 
-    /// Forgets the erasures that have left the segments. The operations in memory do not obey them, so they go too.
+    /// Forgets the erasures that have left the segments. They are not applied to the operations in memory, so those are evicted too.
     pub(super) fn forget_erasures_through(&mut self, index: OperationIndex) {
         if self.erasures.pending.forget_through(index) {
             self.tail.evict(0, index);
@@ -148,7 +150,7 @@ impl Log {
         }
     }
 
-    /// How far the files obey the erasures.
+    /// How far the erasures are applied to the files.
     pub fn erasure_progress(&self) -> ErasureProgress {
         let durable = self.writing.durable().sealed;
         ErasureProgress {
@@ -160,13 +162,13 @@ impl Log {
     }
 
     /// Begins or continues a pass and an audit. Between two chunks of the audit, the pass goes first.
-    pub(super) fn erase_when_due(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn erase_when_due(&mut self, effects: &mut dyn LogEffectSink) {
         self.continue_audited_chunk(effects);
         self.continue_pass(effects);
         self.audit_next_chunk(effects);
     }
 
-    fn continue_pass(&mut self, effects: &mut dyn Effects) {
+    fn continue_pass(&mut self, effects: &mut dyn LogEffectSink) {
         if self.erasures.is_blocked && self.chunks.last_damaged().is_none() {
             self.erase_now(self.erasures.last);
         }
@@ -189,11 +191,11 @@ impl Log {
                 if !self.erasures.is_blocked || self.wal.retired_through() < Some(self.erasures.last) {
                     self.wal.retire_segments();
                 }
-                self.erasures.pass = Some(Pass::LeavingSegments);
+                self.erasures.pass = Some(ErasurePassPhase::RollingSegment);
             }
-            Some(Pass::LeavingSegments) => self.begin_replacing(effects),
-            Some(Pass::Replacing(_)) => self.continue_replacing(effects),
-            None | Some(Pass::Sealing(_)) => {}
+            Some(ErasurePassPhase::RollingSegment) => self.begin_replacing(effects),
+            Some(ErasurePassPhase::Replacing(_)) => self.continue_replacing(effects),
+            None | Some(ErasurePassPhase::Sealing(_)) => {}
         }
     }
 
@@ -211,7 +213,7 @@ impl Log {
         is_wanted || is_urgent && !erasures.is_blocked
     }
 
-    fn begin_replacing(&mut self, effects: &mut dyn Effects) {
+    fn begin_replacing(&mut self, effects: &mut dyn LogEffectSink) {
         let retired = self.wal.retired_through();
         let Some(through) = retired.filter(|through| *through <= self.writing.durable_commit()) else {
             return;
@@ -221,16 +223,23 @@ impl Log {
             .audit
             .as_ref()
             .is_some_and(ErasureAudit::is_within_chunk);
-        if is_auditing || !matches!(self.sealing, Sealing::NotBegun | Sealing::Open(_)) {
+        if is_auditing
+            || !matches!(
+                self.sealing,
+                ChunkSealingState::NotBegun | ChunkSealingState::Open(_)
+            )
+        {
             return;
         }
-        self.erasures.pass = Some(Pass::Replacing(Replacing::through(through)));
-        effects.push(LogEffect::Search(Search {
+        self.erasures.pass = Some(ErasurePassPhase::Replacing(ChunkReplacementState::through(
+            through,
+        )));
+        effects.push(LogEffect::Search(ErasureChunkSearch {
             erasures: self.erasures.pending.through(through).cloned().collect(),
-            chunks: self.chunks.row().iter().map(|chunk| chunk.range).collect(),
+            chunks: self.chunks.catalog().iter().map(|chunk| chunk.range).collect(),
         }));
         plant!(self.config.planted, OpenChunkNotErased, return);
         // The open chunk may have operations that were read before an erasure.
-        self.sealing = Sealing::NotBegun;
+        self.sealing = ChunkSealingState::NotBegun;
     }
 }

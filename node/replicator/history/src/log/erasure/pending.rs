@@ -1,5 +1,5 @@
-//! The erasures that every read has to apply. An `$erase` is sealed only after all earlier operations obey it, so these are the `$erase`
-//! operations in the segments, and a start finds them there.
+//! The erasures that every read has to apply. An `$erase` is sealed only after it was applied to all earlier operations, so these are the
+//! `$erase` operations in the segments, and a start finds them there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use raftlog_replicate_log::LogOperation;
 use raftlog_replicate_log::erasure::{ErasureMask, ErasureSelection};
 
 #[derive(Debug, Default)]
-pub(in crate::log) struct Pending {
+pub(in crate::log) struct PendingErasures {
     uncommitted: BTreeMap<OperationIndex, ErasureSelection>,
     committed: BTreeMap<OperationIndex, Arc<ErasureSelection>>,
     /// The mask of `committed`. A pass shares it with another thread.
     mask: Arc<ErasureMask>,
 }
 
-impl Pending {
+impl PendingErasures {
     /// Takes the next operation of the log.
     #[inline]
     pub(in crate::log) fn note(&mut self, operation: &LogOperation) {

@@ -9,56 +9,56 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{DiskError, DiskErrorKind, Op, OpId, Outcome};
 
-use super::{Erasures, Pass};
-use crate::effect::{Effects, LogEffect};
-use crate::log::Log;
-use crate::log::chunks::{ChunkFingerprint, Problem, data_of, file_of};
-use crate::log::compression::{Compression, Work};
+use super::{ErasurePassPhase, LogErasureState};
+use crate::effect::{LogEffect, LogEffectSink};
+use crate::log::ReplicatorLog;
+use crate::log::chunks::{ChunkFileError, ChunkFingerprint, data_of, file_of};
+use crate::log::compression::{CompressionJob, CompressionJobKind};
 
 /// ID of the operations that read and replace a chunk. It is next to [`STORE_CHUNK`](crate::log::sealing::STORE_CHUNK).
 pub(in crate::log) const ERASE_CHUNK: OpId = OpId(u64::MAX - 3);
 
 #[derive(Debug)]
-pub(super) struct Replacing {
+pub(super) struct ChunkReplacementState {
     /// The pass is for the erasures up to this operation.
     through: OperationIndex,
     /// The chunks after the current one.
     chunks: BTreeSet<ChunkRange>,
-    step: Step,
+    step: ChunkReplacementStep,
     has_met_damage: bool,
 }
 
 #[derive(Debug, Default)]
-enum Step {
+enum ChunkReplacementStep {
     Searching,
     #[default]
     NextChunk,
     Reading(ChunkRange),
     ToRewrite(ChunkRange, Bytes),
-    /// It has the file that was read.
+    /// Has the fingerprint of the file that was read.
     Rewriting(ChunkFingerprint),
     ToStore(ChunkRange, Bytes),
     Storing(ChunkRange, Bytes),
-    /// The disk had no space for it.
-    Held(ChunkRange, Bytes),
+    /// The disk had no space for the new file.
+    LacksSpace(ChunkRange, Bytes),
     StoringManifest,
 }
 
-impl Replacing {
+impl ChunkReplacementState {
     pub(super) fn through(through: OperationIndex) -> Self {
         Self {
             through,
             chunks: BTreeSet::new(),
-            step: Step::Searching,
+            step: ChunkReplacementStep::Searching,
             has_met_damage: false,
         }
     }
 }
 
-impl Erasures {
-    fn replacing(&mut self) -> &mut Replacing {
+impl LogErasureState {
+    fn replacing(&mut self) -> &mut ChunkReplacementState {
         match &mut self.pass {
-            Some(Pass::Replacing(replacing)) => replacing,
+            Some(ErasurePassPhase::Replacing(replacing)) => replacing,
             _ => unreachable!("a pass waits for its effects"),
         }
     }
@@ -68,19 +68,19 @@ impl Erasures {
         if let Some(audit) = &mut self.audit {
             audit.retry();
         }
-        if let Some(Pass::Replacing(replacing)) = &mut self.pass
-            && let Step::Held(chunk, bytes) = &replacing.step
+        if let Some(ErasurePassPhase::Replacing(replacing)) = &mut self.pass
+            && let ChunkReplacementStep::LacksSpace(chunk, bytes) = &replacing.step
         {
-            replacing.step = Step::ToStore(*chunk, bytes.clone());
+            replacing.step = ChunkReplacementStep::ToStore(*chunk, bytes.clone());
         }
     }
 }
 
-impl Log {
+impl ReplicatorLog {
     /// The number of chunks that a pass has yet to look at.
     pub fn chunks_to_erase(&self) -> usize {
         match &self.erasures.pass {
-            Some(Pass::Replacing(replacing)) => replacing.chunks.len() + 1,
+            Some(ErasurePassPhase::Replacing(replacing)) => replacing.chunks.len() + 1,
             _ => 0,
         }
     }
@@ -89,12 +89,12 @@ impl Log {
     pub fn searched(&mut self, chunks: BTreeSet<ChunkRange>) {
         let replacing = self.erasures.replacing();
         replacing.chunks = chunks;
-        replacing.step = Step::NextChunk;
+        replacing.step = ChunkReplacementStep::NextChunk;
     }
 
-    pub(super) fn continue_replacing(&mut self, effects: &mut dyn Effects) {
+    pub(super) fn continue_replacing(&mut self, effects: &mut dyn LogEffectSink) {
         let step = match std::mem::take(&mut self.erasures.replacing().step) {
-            Step::NextChunk => {
+            ChunkReplacementStep::NextChunk => {
                 let Some(chunk) = self.erasures.replacing().chunks.pop_first() else {
                     return self.end_replacing();
                 };
@@ -104,19 +104,19 @@ impl Log {
                     length: self.chunks.length_of(chunk),
                 };
                 effects.push(LogEffect::Disk(ERASE_CHUNK, read));
-                Step::Reading(chunk)
+                ChunkReplacementStep::Reading(chunk)
             }
-            Step::ToRewrite(chunk, bytes) => {
+            ChunkReplacementStep::ToRewrite(chunk, bytes) => {
                 let mask = Arc::clone(self.erasures.pending.mask());
                 let file = ChunkFingerprint::of_intact(&bytes);
-                effects.push(LogEffect::Compress(Compression(Work::Rewrite {
+                effects.push(LogEffect::Compress(CompressionJob(CompressionJobKind::Rewrite {
                     chunk,
                     bytes,
                     mask,
                 })));
-                Step::Rewriting(file)
+                ChunkReplacementStep::Rewriting(file)
             }
-            Step::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
+            ChunkReplacementStep::ToStore(chunk, bytes) if self.chunks.manifest.is_stored() => {
                 self.chunks.begin_replacement(chunk);
                 effects.push(LogEffect::Disk(
                     ERASE_CHUNK,
@@ -125,16 +125,16 @@ impl Log {
                         data: bytes.clone(),
                     },
                 ));
-                Step::Storing(chunk, bytes)
+                ChunkReplacementStep::Storing(chunk, bytes)
             }
-            Step::StoringManifest => return self.seal_once_recorded(),
+            ChunkReplacementStep::StoringManifest => return self.seal_once_recorded(),
             waiting => waiting,
         };
         self.erasures.replacing().step = step;
     }
 
     fn end_replacing(&mut self) {
-        let &mut Replacing {
+        let &mut ChunkReplacementState {
             through,
             has_met_damage,
             ..
@@ -154,11 +154,11 @@ impl Log {
     fn seal_once_recorded(&mut self) {
         let replacing = self.erasures.replacing();
         if !self.chunks.manifest.is_stored() {
-            replacing.step = Step::StoringManifest;
+            replacing.step = ChunkReplacementStep::StoringManifest;
             return;
         }
         let through = replacing.through;
-        self.erasures.pass = Some(Pass::Sealing(through));
+        self.erasures.pass = Some(ErasurePassPhase::Sealing(through));
         if let Some(audit) = &mut self.erasures.audit {
             for erasure in self.erasures.pending.through(through) {
                 audit.collect(erasure);
@@ -173,16 +173,16 @@ impl Log {
     ) -> Result<(), DiskError> {
         let replacing = self.erasures.replacing();
         match std::mem::take(&mut replacing.step) {
-            Step::Reading(chunk) => {
+            ChunkReplacementStep::Reading(chunk) => {
                 // An outdated file would pass for current once it was rewritten, although it lacks earlier erasures.
                 let current =
                     data_of(result).and_then(|bytes| self.chunks.current_head(chunk, &bytes).map(|_| bytes));
                 match current {
-                    Ok(bytes) => replacing.step = Step::ToRewrite(chunk, bytes),
+                    Ok(bytes) => replacing.step = ChunkReplacementStep::ToRewrite(chunk, bytes),
                     Err(problem) => self.rewritten(chunk, Err(problem)),
                 }
             }
-            Step::Storing(chunk, bytes) => {
+            ChunkReplacementStep::Storing(chunk, bytes) => {
                 self.chunks
                     .end_replacement(result.is_ok().then_some(bytes.len() as u64));
                 if result.is_ok() {
@@ -193,7 +193,7 @@ impl Log {
                 match result {
                     Ok(_) => {}
                     Err(error) if error.kind == DiskErrorKind::Full => {
-                        replacing.step = Step::Held(chunk, bytes);
+                        replacing.step = ChunkReplacementStep::LacksSpace(chunk, bytes);
                     }
                     Err(error) => return Err(error),
                 }
@@ -203,16 +203,20 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the new bytes of a chunk, or `None` if it obeys already.
-    pub(in crate::log) fn rewritten(&mut self, chunk: ChunkRange, result: Result<Option<Bytes>, Problem>) {
+    /// Takes the new bytes of a chunk, or `None` if the erasures were already applied to it.
+    pub(in crate::log) fn rewritten(
+        &mut self,
+        chunk: ChunkRange,
+        result: Result<Option<Bytes>, ChunkFileError>,
+    ) {
         let replacing = self.erasures.replacing();
         match (std::mem::take(&mut replacing.step), result) {
             (_, Ok(Some(bytes))) => {
                 self.chunks.manifest.announce(ChunkFingerprint::of_intact(&bytes));
-                replacing.step = Step::ToStore(chunk, bytes);
+                replacing.step = ChunkReplacementStep::ToStore(chunk, bytes);
             }
             // This pass may have replaced it before a crash.
-            (Step::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
+            (ChunkReplacementStep::Rewriting(file), Ok(None)) => self.chunks.manifest.insert(file),
             (_, Ok(None)) => unreachable!("a pass waits for its rewrite"),
             (_, Err(problem)) => {
                 replacing.has_met_damage = true;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use raftlog_replicate_log::ChunkRange;
 use raftlog_replicate_log::erasure::ErasureSelection;
 
-/// A search whose result belongs to [`Log::searched`](crate::Log::searched).
+/// A search whose result belongs to [`ReplicatorLog::searched`](crate::ReplicatorLog::searched).
 #[derive(Debug)]
-pub struct Search {
+pub struct ErasureChunkSearch {
     pub(crate) erasures: Vec<Arc<ErasureSelection>>,
     /// All chunks, the oldest first.
     pub(crate) chunks: Vec<ChunkRange>,
 }
 
-impl Search {
+impl ErasureChunkSearch {
     /// The result without an index of subjects: all chunks in the ranges of the erasures.
     pub fn by_range(&self) -> BTreeSet<ChunkRange> {
         self.erasures

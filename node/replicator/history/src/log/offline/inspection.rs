@@ -7,17 +7,17 @@ use raftlog_storage::{Disk, DiskError, Op, Outcome};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-use super::OfflineError;
+use super::OfflineHistoryError;
 use crate::config::LogConfig;
 use crate::log::chain::TimedPosition;
-use crate::log::chunks::{Chunks, head_of};
-use crate::log::durable_state::DurableState;
-use crate::log::{Log, recovery};
+use crate::log::chunks::{ChunkStore, head_of};
+use crate::log::durable_state::ReplicatorDurableState;
+use crate::log::{ReplicatorLog, recovery};
 
-/// Leaves out all changes, such as those with which a start tidies up after a crash.
-pub(super) struct Unchanged<'a>(&'a mut dyn Disk);
+/// A disk that discards all changes, such as those with which a start cleans up after a crash.
+pub(super) struct WriteDiscardingDisk<'a>(&'a mut dyn Disk);
 
-impl Disk for Unchanged<'_> {
+impl Disk for WriteDiscardingDisk<'_> {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         match op {
             Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => self.0.execute(op),
@@ -32,9 +32,9 @@ impl Disk for Unchanged<'_> {
 
 /// The committed operations of a replicator that does not run.
 pub struct OfflineHistory<'a> {
-    pub(super) disk: Unchanged<'a>,
-    pub(super) log: Log,
-    pub(super) state: DurableState,
+    pub(super) disk: WriteDiscardingDisk<'a>,
+    pub(super) log: ReplicatorLog,
+    pub(super) state: ReplicatorDurableState,
     /// The replicator's node.
     pub node: NodeNumber,
     /// The cluster of the operations.
@@ -43,8 +43,8 @@ pub struct OfflineHistory<'a> {
 
 impl<'a> OfflineHistory<'a> {
     /// Checks all segments, but no chunks. Returns `None` if the directory belongs to no cluster.
-    pub fn open(disk: &'a mut dyn Disk) -> Result<Option<Self>, OfflineError> {
-        let mut disk = Unchanged(disk);
+    pub fn open(disk: &'a mut dyn Disk) -> Result<Option<Self>, OfflineHistoryError> {
+        let mut disk = WriteDiscardingDisk(disk);
         // A directory without an identity is opened too, so that other files in it are an error. Any node and any ID will do for that.
         let node = Identity::load(&mut disk)?.map_or(1, |identity| identity.node);
         let random = &mut SmallRng::seed_from_u64(0);
@@ -71,12 +71,12 @@ impl<'a> OfflineHistory<'a> {
     }
 
     /// Reads all chunks, and returns those that are damaged or missing, the oldest first.
-    pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineError> {
+    pub fn damaged_chunks(&mut self) -> Result<Vec<ChunkRange>, OfflineHistoryError> {
         if let Some(sealed) = &mut self.state.sealed {
             sealed.unverified = OperationPosition::default();
         }
-        self.log.chunks = Chunks::open(&mut self.disk, self.log.owner(), &self.state)?;
-        self.log.run_now(&mut self.disk)?;
+        self.log.chunks = ChunkStore::open(&mut self.disk, self.log.owner(), &self.state)?;
+        self.log.run_blocking(&mut self.disk)?;
         let findings = self.log.chunks.findings.iter();
         let mut damaged: Vec<_> = findings.map(|finding| finding.chunk).collect();
         damaged.sort_unstable();
@@ -84,7 +84,7 @@ impl<'a> OfflineHistory<'a> {
     }
 
     /// The position of an operation; `None` if it is outside the history, or if damage hides it.
-    pub fn position(&mut self, index: OperationIndex) -> Result<Option<TimedPosition>, OfflineError> {
+    pub fn position(&mut self, index: OperationIndex) -> Result<Option<TimedPosition>, OfflineHistoryError> {
         if let Some(operation) = self.read_intact(index, index)?.first() {
             return Ok(Some(TimedPosition::of(operation)));
         }
@@ -98,19 +98,19 @@ impl<'a> OfflineHistory<'a> {
         &mut self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineError> {
+    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
         let last = last.min(self.commit());
         if first <= self.base() || first > last {
             return Ok(Vec::new());
         }
-        match self.log.read_range_now(&mut self.disk, first, last) {
-            Err(OfflineError::Damaged(_)) => Ok(Vec::new()),
+        match self.log.read_range_blocking(&mut self.disk, first, last) {
+            Err(OfflineHistoryError::Damaged(_)) => Ok(Vec::new()),
             read => read,
         }
     }
 
     fn start_of_chunk_after(&mut self, index: OperationIndex) -> Option<OperationPosition> {
-        let chunk = self.log.chunks.row().find(index.checked_add(1)?)?;
+        let chunk = self.log.chunks.catalog().find(index.checked_add(1)?)?;
         let head = head_of(&mut self.disk, chunk.range)?;
         (head.owner == self.log.owner().get()).then_some(head.before)
     }

@@ -12,24 +12,24 @@ use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions
 use raftlog_time::UnixMicros;
 use thiserror::Error;
 
-use super::Log;
+use super::ReplicatorLog;
 use super::chain::TimedPosition;
 use super::chunks::{DamagedChunk, ErasureManifest, StoredChunk};
-use super::compression::NewChunk;
-use super::durable_state::{DurableState, Sealed};
+use super::compression::UnwrittenChunk;
+use super::durable_state::{ReplicatorDurableState, SealedHistoryState};
 use super::record::OperationRecord;
-use super::request::{Purpose, Read};
+use super::request::{DiskReadPurpose, DiskReadRequest};
 use crate::effect::LogEvent;
 pub use inspection::OfflineHistory;
-pub use shared::{Executions, Fork, Kept, keep_shared};
+pub use shared::{ForkExecutionPolicy, HistoryForkPoint, SharedHistoryOutcome, keep_shared};
 
-/// [`Log::read_now`] returns about this many bytes at most.
+/// [`ReplicatorLog::read_blocking`] returns about this many bytes at most.
 const READ_BYTES: usize = 1 << 20;
 
 /// Why a directory cannot be read or written.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the texts describe the variants")]
-pub enum OfflineError {
+pub enum OfflineHistoryError {
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -42,10 +42,10 @@ pub enum OfflineError {
     Unsealable(#[from] ChunkCorruption),
 }
 
-impl Log {
+impl ReplicatorLog {
     /// The chunks, the oldest first.
     pub fn chunks(&self) -> impl Iterator<Item = StoredChunk> {
-        self.chunks.row().iter()
+        self.chunks.catalog().iter()
     }
 
     /// The ID of the directory, which each of its chunks names.
@@ -55,42 +55,42 @@ impl Log {
 
     /// Some committed operations from `first` on; none if the log lacks it. Only for a log that was just opened. The first call verifies
     /// the chunks.
-    pub fn read_now(
+    pub fn read_blocking(
         &mut self,
         disk: &mut dyn Disk,
         first: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineError> {
-        self.read_range_now(disk, first, self.commit.index)
+    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+        self.read_range_blocking(disk, first, self.commit.index)
     }
 
-    fn read_range_now(
+    fn read_range_blocking(
         &mut self,
         disk: &mut dyn Disk,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<LogOperation>, OfflineError> {
-        let read = Read {
-            purpose: Some(Purpose::Fetch(1)),
+    ) -> Result<Vec<LogOperation>, OfflineHistoryError> {
+        let read = DiskReadRequest {
+            purpose: Some(DiskReadPurpose::Fetch(1)),
             first,
             last,
             bytes_max: READ_BYTES,
         };
-        self.run_now(disk)?;
+        self.run_blocking(disk)?;
         match self.read(read) {
             Some(operations) => Ok(operations),
-            None => self.run_now(disk),
+            None => self.run_blocking(disk),
         }
     }
 
     /// Executes all pending operations, and returns the result of a read among them.
-    fn run_now(&mut self, disk: &mut dyn Disk) -> Result<Vec<LogOperation>, OfflineError> {
+    fn run_blocking(&mut self, disk: &mut dyn Disk) -> Result<Vec<LogOperation>, OfflineHistoryError> {
         let mut found = Vec::new();
         while let Some((id, op)) = self.chunks.ops.pop().or_else(|| self.wal.next_op()) {
             for event in self.disk_done(id, disk.execute(&op))? {
                 match event {
                     LogEvent::Read(_, operations) => found = operations,
                     LogEvent::FetchFailed(_, damaged) => return Err(damaged.into()),
-                    LogEvent::Persisted(_) | LogEvent::Full(_) => {}
+                    LogEvent::Persisted(_) | LogEvent::DiskFull(_) => {}
                 }
             }
         }
@@ -98,10 +98,10 @@ impl Log {
     }
 }
 
-/// Writes a directory in which all operations are sealed, so they must obey the erasures among them. No replicator starts from its chunks
-/// until it is finished.
+/// Writes a directory in which all operations are sealed, so the erasures among them must already be applied. No replicator starts from its
+/// chunks until it is finished.
 #[derive(Debug)]
-pub struct DirectoryWriter {
+pub struct HistoryDirectoryWriter {
     owner: MemberId,
     base: OperationPosition,
     executed: OperationPosition,
@@ -111,7 +111,7 @@ pub struct DirectoryWriter {
     last_erasure: OperationIndex,
 }
 
-impl DirectoryWriter {
+impl HistoryDirectoryWriter {
     /// For an empty directory with the ID `owner`, whose history begins after `base`.
     pub fn new(owner: MemberId, base: OperationPosition) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl DirectoryWriter {
     }
 
     /// Adds the next operation.
-    pub fn push(&mut self, disk: &mut dyn Disk, operation: LogOperation) -> Result<(), OfflineError> {
+    pub fn push(&mut self, disk: &mut dyn Disk, operation: LogOperation) -> Result<(), OfflineHistoryError> {
         if operation.attributes.is_some() && self.builder.last().attributes_hash == 0 {
             self.attributes_from = operation.index;
         }
@@ -145,7 +145,7 @@ impl DirectoryWriter {
         operations: &[LogOperation],
         block: ChunkBlock,
         stored: &[u8],
-    ) -> Result<(), OfflineError> {
+    ) -> Result<(), OfflineHistoryError> {
         if block.before.attributes_hash == 0
             && let Some(first) = operations.iter().find(|it| it.attributes.is_some())
         {
@@ -173,7 +173,7 @@ impl DirectoryWriter {
         self.executed = self.last();
     }
 
-    fn store_if_full(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineError> {
+    fn store_if_full(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
         if self.builder.is_full() {
             self.store_chunk(disk)?;
         }
@@ -186,7 +186,7 @@ impl DirectoryWriter {
         disk: &mut dyn Disk,
         node: NodeNumber,
         cluster: ClusterId,
-    ) -> Result<(), OfflineError> {
+    ) -> Result<(), OfflineHistoryError> {
         retain_all::remember(disk)?;
         if self.last_erasure > OperationIndex(0) {
             disk.execute(&ErasureManifest::store_empty(self.owner, self.last_erasure))?;
@@ -195,22 +195,22 @@ impl DirectoryWriter {
         self.finish_with(disk, node, &state)
     }
 
-    fn state(&self, cluster: ClusterId) -> DurableState {
+    fn state(&self, cluster: ClusterId) -> ReplicatorDurableState {
         let last = self.builder.last();
-        DurableState {
+        ReplicatorDurableState {
             cluster: Some(cluster),
             base: self.base,
             commit: last,
             executed: self.executed,
             attributes_from: self.attributes_from,
             commit_time: self.last_time,
-            sealed: Some(Sealed {
+            sealed: Some(SealedHistoryState {
                 is_promised: true,
                 last_erasure: self.last_erasure,
                 erased_through: self.last_erasure,
-                ..Sealed::through(last)
+                ..SealedHistoryState::through(last)
             }),
-            ..DurableState::default()
+            ..ReplicatorDurableState::default()
         }
     }
 
@@ -218,8 +218,8 @@ impl DirectoryWriter {
         mut self,
         disk: &mut dyn Disk,
         node: NodeNumber,
-        state: &DurableState,
-    ) -> Result<(), OfflineError> {
+        state: &ReplicatorDurableState,
+    ) -> Result<(), OfflineHistoryError> {
         if !self.builder.is_empty() {
             self.store_chunk(disk)?;
         }
@@ -240,9 +240,9 @@ impl DirectoryWriter {
         Ok(())
     }
 
-    fn store_chunk(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineError> {
+    fn store_chunk(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
         let next = ChunkBuilder::after(self.builder.last());
-        let chunk = NewChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
+        let chunk = UnwrittenChunk::of(std::mem::replace(&mut self.builder, next), self.owner)?;
         disk.execute(&chunk.store())?;
         Ok(())
     }

@@ -3,7 +3,7 @@
 //!
 //! The old directory never changes, and the new one counts only once it has an identity file. So a crash costs nothing but time.
 //!
-//! The new directory obeys all erasures that the old one has committed, also those after the fork.
+//! All erasures that the old directory has committed are applied to the new one, also those after the fork.
 
 use raftlog_chunk::ChunkBuilder;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -12,14 +12,14 @@ use raftlog_replicate_log::{ChunkRange, OperationPosition};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk, FileName, Op, Outcome};
 
-use super::{DirectoryWriter, OfflineError, OfflineHistory};
+use super::{HistoryDirectoryWriter, OfflineHistory, OfflineHistoryError};
 use crate::log::chain::TimedPosition;
 use crate::log::chunks::file_of;
-use crate::log::durable_state::{DurableState, Sealed};
+use crate::log::durable_state::{ReplicatorDurableState, SealedHistoryState};
 
 /// The point at which a recovered cluster leaves the history of a replicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fork {
+pub struct HistoryForkPoint {
     /// The recovered cluster.
     pub cluster: ClusterId,
     /// The last operation to keep.
@@ -30,7 +30,7 @@ pub struct Fork {
 
 /// Whether the shared operations still count as executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Executions {
+pub enum ForkExecutionPolicy {
     /// The executor continues after those that it has executed.
     Kept,
     /// The executor begins anew, because its state or its parked operations may include lost operations.
@@ -39,13 +39,13 @@ pub enum Executions {
 
 /// The result of [`keep_shared`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum SharedHistoryOutcome {
     /// The new directory has the history up to this operation.
     Through(OperationIndex),
     /// The history begins after the fork, or has another hash there.
     Nothing,
     /// The new directory was already complete.
-    Already,
+    AlreadyComplete,
 }
 
 /// Fills `new` with the operations of `old` up to the fork. `new` is empty, or as an interrupted call has left it. `link` gives a file of
@@ -55,19 +55,19 @@ pub enum Kept {
 pub fn keep_shared(
     old: &mut dyn Disk,
     new: &mut dyn Disk,
-    fork: Fork,
-    executions: Executions,
+    fork: HistoryForkPoint,
+    executions: ForkExecutionPolicy,
     link: &mut dyn FnMut(FileName) -> bool,
-) -> Result<Kept, OfflineError> {
+) -> Result<SharedHistoryOutcome, OfflineHistoryError> {
     if Identity::load(new)?.is_some() {
-        return Ok(Kept::Already);
+        return Ok(SharedHistoryOutcome::AlreadyComplete);
     }
     let Some(mut old) = OfflineHistory::open(old)?.filter(|old| old.base() < fork.index) else {
-        return Ok(Kept::Nothing);
+        return Ok(SharedHistoryOutcome::Nothing);
     };
     let cluster = match old.position(fork.index)? {
         Some(found) if found.position.running_hash == fork.running_hash => fork.cluster,
-        Some(_) => return Ok(Kept::Nothing),
+        Some(_) => return Ok(SharedHistoryOutcome::Nothing),
         // The new history ends before the fork. The node compares it with its own log, as for any replicator of the old cluster.
         None => old.cluster,
     };
@@ -84,11 +84,11 @@ pub fn keep_shared(
     }
     let state = continued(&old.state, writer.state(cluster), executions);
     writer.finish_with(new, old.node, &state)?;
-    Ok(Kept::Through(state.commit.index))
+    Ok(SharedHistoryOutcome::Through(state.commit.index))
 }
 
 /// Removes the chunks of an interrupted call. Writing over a link would change the old directory.
-fn remove_chunks(disk: &mut dyn Disk) -> Result<(), OfflineError> {
+fn remove_chunks(disk: &mut dyn Disk) -> Result<(), OfflineHistoryError> {
     let Outcome::Files(files) = disk.execute(&Op::List)? else {
         unreachable!("a listing returns files");
     };
@@ -105,7 +105,7 @@ fn take_whole_chunks(
     new: &mut dyn Disk,
     through: OperationIndex,
     link: &mut dyn FnMut(FileName) -> bool,
-) -> Result<DirectoryWriter, OfflineError> {
+) -> Result<HistoryDirectoryWriter, OfflineHistoryError> {
     let mut chunks: Vec<_> = old.log.chunks().collect();
     chunks.retain(|chunk| chunk.range.last <= through);
     let mut end = TimedPosition::from(old.state.base);
@@ -119,11 +119,11 @@ fn take_whole_chunks(
     for chunk in chunks.iter().filter(|chunk| chunk.bytes > 0) {
         take_chunk(old, new, chunk.range, link)?;
     }
-    Ok(DirectoryWriter {
+    Ok(HistoryDirectoryWriter {
         builder: ChunkBuilder::after(end.position),
         last_time: end.time,
         last_erasure: last_erasure(old, end.position.index)?,
-        ..DirectoryWriter::new(old.log.owner(), old.state.base)
+        ..HistoryDirectoryWriter::new(old.log.owner(), old.state.base)
     })
 }
 
@@ -132,7 +132,7 @@ fn take_chunk(
     new: &mut dyn Disk,
     chunk: ChunkRange,
     link: &mut dyn FnMut(FileName) -> bool,
-) -> Result<(), OfflineError> {
+) -> Result<(), OfflineHistoryError> {
     let file = file_of(chunk);
     let pending = &old.log.erasures.pending;
     let may_change = pending
@@ -167,7 +167,7 @@ fn take_chunk(
 fn last_erasure(
     old: &mut OfflineHistory<'_>,
     through: OperationIndex,
-) -> Result<OperationIndex, OfflineError> {
+) -> Result<OperationIndex, OfflineHistoryError> {
     if old.log.erasures.last <= through {
         return Ok(old.log.erasures.last);
     }
@@ -189,17 +189,21 @@ fn last_erasure(
 }
 
 /// The state of a new directory, with those parts of the old state that still hold.
-fn continued(old: &DurableState, mut new: DurableState, executions: Executions) -> DurableState {
+fn continued(
+    old: &ReplicatorDurableState,
+    mut new: ReplicatorDurableState,
+    executions: ForkExecutionPolicy,
+) -> ReplicatorDurableState {
     let last = new.commit;
     new.base_continues = old.base_continues;
-    new.sealed = new.sealed.map(|sealed| Sealed {
+    new.sealed = new.sealed.map(|sealed| SealedHistoryState {
         is_promised: old.is_promised(),
         ..sealed
     });
     if last.attributes_hash != 0 {
         new.attributes_from = old.attributes_from;
     }
-    if executions == Executions::Kept {
+    if executions == ForkExecutionPolicy::Kept {
         let shared = |position: OperationPosition| std::cmp::min_by_key(position, last, |at| at.index);
         new.mark = old.mark.map(shared);
         new.executed = shared(old.executed);

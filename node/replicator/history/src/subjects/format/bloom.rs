@@ -19,12 +19,12 @@ pub(super) fn blocks(subjects: u64) -> u64 {
 }
 
 /// The block and the bits of a subject in a filter.
-pub(super) struct Probe {
+pub(super) struct BloomProbe {
     pub(super) block: u64,
     bits: u128,
 }
 
-impl Probe {
+impl BloomProbe {
     pub(super) fn new(subject: &[u8], blocks: u64) -> Self {
         let hash = xxh3_128(subject);
         let block = u64::try_from(hash >> 64).expect("half of 128 bits") % blocks;

@@ -1,7 +1,7 @@
 //! The format of a file with the subjects of consecutive operations. A file is written once, from beginning to end, and is read a block
 //! at a time.
 //!
-//! Each block ends with a checksum: XXH3-64 of its content, with a seed made of its offset and of the [`Coverage`] of the file, or 0 for
+//! Each block ends with a checksum: XXH3-64 of its content, with a seed made of its offset and of the [`IndexFileCoverage`] of the file, or 0 for
 //! the footer. So a block from another offset or another file does not pass.
 //!
 //! | blocks | content |
@@ -28,8 +28,8 @@ use raftlog_replicate_log::OperationPosition;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) use reader::{FileReader, Source};
-pub(super) use writer::Writer;
+pub(super) use reader::{IndexByteSource, IndexFileReader};
+pub(super) use writer::IndexFileWriter;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"subject1");
 const CHECKSUM_BYTES: u64 = 8;
@@ -39,7 +39,7 @@ const HEIGHT_MAX: u64 = 16;
 
 /// Why a file cannot be used.
 #[derive(Debug, Error)]
-pub(super) enum Damaged {
+pub(super) enum IndexFileReadError {
     #[error("the block at offset {0} does not match its checksum")]
     Checksum(u64),
     #[error("its {0} is invalid")]
@@ -50,30 +50,30 @@ pub(super) enum Damaged {
 
 /// The operations that a file describes. The hashes of the last identify the whole history up to there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Coverage {
+pub(super) struct IndexFileCoverage {
     pub(super) first: OperationIndex,
     pub(super) last: OperationPosition,
 }
 
 /// Where the content of a block is in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Extent {
+struct IndexBlockExtent {
     offset: u64,
     length: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Footer {
-    coverage: Coverage,
+struct IndexFileFooter {
+    coverage: IndexFileCoverage,
     subjects: u64,
     /// 0 if the root is a leaf.
     height: u64,
     /// The filter follows it.
-    root: Extent,
+    root: IndexBlockExtent,
     filter_blocks: u64,
 }
 
-impl Coverage {
+impl IndexFileCoverage {
     fn seed(self, offset: u64) -> u64 {
         self.last.running_hash ^ self.last.attributes_hash ^ self.first.0.rotate_left(32) ^ offset
     }
@@ -83,9 +83,9 @@ fn checksum(content: &[u8], seed: u64) -> [u8; 8] {
     xxh3_64_with_seed(content, seed).to_le_bytes()
 }
 
-impl Footer {
+impl IndexFileFooter {
     fn encode(&self) -> Vec<u8> {
-        let Coverage { first, last } = self.coverage;
+        let IndexFileCoverage { first, last } = self.coverage;
         let mut out = Vec::new();
         for number in [
             MAGIC,
@@ -110,7 +110,7 @@ impl Footer {
         let mut next = || from.try_get_u64_le().ok();
         next().filter(|magic| *magic == MAGIC)?;
         let footer = Self {
-            coverage: Coverage {
+            coverage: IndexFileCoverage {
                 first: OperationIndex(next()?),
                 last: OperationPosition {
                     index: OperationIndex(next()?),
@@ -121,23 +121,23 @@ impl Footer {
             },
             subjects: next()?,
             height: next().filter(|height| *height <= HEIGHT_MAX)?,
-            root: Extent {
+            root: IndexBlockExtent {
                 offset: next()?,
                 length: next()?,
             },
             filter_blocks: next().filter(|blocks| *blocks > 0)?,
         };
-        let Coverage { first, last } = footer.coverage;
+        let IndexFileCoverage { first, last } = footer.coverage;
         let is_valid = footer.filter_block(footer.filter_blocks)?.offset == offset
             && (OperationIndex(1)..=last.index).contains(&first);
         is_valid.then_some(footer)
     }
 
-    fn filter_block(&self, number: u64) -> Option<Extent> {
+    fn filter_block(&self, number: u64) -> Option<IndexBlockExtent> {
         let length = bloom::BLOCK_BYTES as u64;
         let before = number.checked_mul(length + CHECKSUM_BYTES)?;
         let parts = [self.root.offset, self.root.length, CHECKSUM_BYTES];
         let offset = parts.into_iter().try_fold(before, u64::checked_add)?;
-        Some(Extent { offset, length })
+        Some(IndexBlockExtent { offset, length })
     }
 }

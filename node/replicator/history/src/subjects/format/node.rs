@@ -7,46 +7,46 @@ use raftlog_application::attributes::SUBJECT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::times::Times;
-use super::{Damaged, Extent};
+use super::times::LeafTimestamps;
+use super::{IndexBlockExtent, IndexFileReadError};
 
-/// A node is full with the entry by which it, or its times, reach this size.
+/// A node is full once it, or its block of times, reaches this size.
 const FULL_BYTES: usize = 4 << 10;
 /// No node is longer, because no entry is as long as a full node.
 pub(super) const NODE_BYTES_MAX: u64 = 2 * FULL_BYTES as u64;
 
-/// No times are longer: a varint has at most 10 bytes.
+/// No block of times is longer: a varint has at most 10 bytes.
 pub(super) const TIMES_BYTES_MAX: usize = FULL_BYTES + 10;
 
-const INVALID: Damaged = Damaged::Invalid("node");
+const INVALID: IndexFileReadError = IndexFileReadError::Invalid("node");
 
 /// A node, as its parent describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Child {
+pub(super) struct BTreeChildRef {
     pub(super) lowest: OperationIndex,
     pub(super) highest: OperationIndex,
-    pub(super) at: Extent,
+    pub(super) at: IndexBlockExtent,
 }
 
 /// A node that is being written.
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub(super) struct BTreeNodeBuilder {
     pub(super) bytes: Vec<u8>,
     /// Empty unless it is a leaf.
-    pub(super) times: Times,
+    pub(super) times: LeafTimestamps,
     /// The subject of the last entry.
     pub(super) subject: Vec<u8>,
     /// The lowest and the highest index; `None` while there is no entry.
     pub(super) indexes: Option<(OperationIndex, OperationIndex)>,
 }
 
-impl Draft {
+impl BTreeNodeBuilder {
     pub(super) fn add_operation(&mut self, subject: &[u8], index: OperationIndex, time: Option<UnixMicros>) {
         self.add(subject, index..=index, &[index.0]);
         self.times.add(time);
     }
 
-    pub(super) fn add_child(&mut self, subject: &[u8], Child { lowest, highest, at }: Child) {
+    pub(super) fn add_child(&mut self, subject: &[u8], BTreeChildRef { lowest, highest, at }: BTreeChildRef) {
         let numbers = [lowest.0, highest.0, at.offset, at.length];
         self.add(subject, lowest..=highest, &numbers);
     }
@@ -75,39 +75,41 @@ impl Draft {
 
 /// A node that is being read.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct BTreeNodeReader {
     bytes: Vec<u8>,
     /// The number of bytes that were read.
-    taken: usize,
+    consumed: usize,
     /// The subject of the entry that was read last.
     pub(super) subject: Vec<u8>,
 }
 
-impl Node {
+impl BTreeNodeReader {
     pub(super) fn new(bytes: Vec<u8>) -> Self {
         Self {
             bytes,
-            taken: 0,
+            consumed: 0,
             subject: Vec::new(),
         }
     }
 
     /// The next entry of a leaf.
-    pub(super) fn next_operation(&mut self) -> Result<Option<OperationIndex>, Damaged> {
+    pub(super) fn next_operation(&mut self) -> Result<Option<OperationIndex>, IndexFileReadError> {
         Ok(self.next_entry()?.map(|[index]| OperationIndex(index)))
     }
 
     /// The next entry of any other node.
-    pub(super) fn next_child(&mut self) -> Result<Option<Child>, Damaged> {
-        Ok(self.next_entry()?.map(|[lowest, highest, offset, length]| Child {
-            lowest: OperationIndex(lowest),
-            highest: OperationIndex(highest),
-            at: Extent { offset, length },
-        }))
+    pub(super) fn next_child(&mut self) -> Result<Option<BTreeChildRef>, IndexFileReadError> {
+        Ok(self
+            .next_entry()?
+            .map(|[lowest, highest, offset, length]| BTreeChildRef {
+                lowest: OperationIndex(lowest),
+                highest: OperationIndex(highest),
+                at: IndexBlockExtent { offset, length },
+            }))
     }
 
-    fn next_entry<const N: usize>(&mut self) -> Result<Option<[u64; N]>, Damaged> {
-        let mut rest = &self.bytes[self.taken..];
+    fn next_entry<const N: usize>(&mut self) -> Result<Option<[u64; N]>, IndexFileReadError> {
+        let mut rest = &self.bytes[self.consumed..];
         if rest.is_empty() {
             return Ok(None);
         }
@@ -123,12 +125,12 @@ impl Node {
         for number in &mut numbers {
             *number = decode_varint(&mut rest).map_err(|_| INVALID)?;
         }
-        self.taken = self.bytes.len() - rest.len();
+        self.consumed = self.bytes.len() - rest.len();
         Ok(Some(numbers))
     }
 }
 
-fn length(from: &mut &[u8]) -> Result<usize, Damaged> {
+fn length(from: &mut &[u8]) -> Result<usize, IndexFileReadError> {
     let length = decode_varint(from).map_err(|_| INVALID)?;
     u16::try_from(length).map(usize::from).map_err(|_| INVALID)
 }

@@ -5,13 +5,16 @@ use std::io;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::bloom::Probe;
-use super::node::{NODE_BYTES_MAX, Node, TIMES_BYTES_MAX};
-use super::times::{LENGTH_BYTES, Times};
-use super::{CHECKSUM_BYTES, Coverage, Damaged, Extent, FOOTER_BYTES, Footer, checksum};
-use crate::subjects::filter::Pattern;
-use crate::subjects::page::{Latest, Page};
-use crate::subjects::range::{Direction, Visitor};
+use super::bloom::BloomProbe;
+use super::node::{BTreeNodeReader, NODE_BYTES_MAX, TIMES_BYTES_MAX};
+use super::times::{LENGTH_BYTES, LeafTimestamps};
+use super::{
+    CHECKSUM_BYTES, FOOTER_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, IndexFileReadError,
+    checksum,
+};
+use crate::subjects::filter::SubjectPattern;
+use crate::subjects::page::{LatestSubjectOperation, SubjectListPage};
+use crate::subjects::range::{MatchVisitor, SearchDirection};
 
 /// A page ends early once it has read this many nodes of a file, and [`NODES_PER_SUBJECT`] for each subject that it may have. That happens
 /// if few subjects have an operation in its range.
@@ -19,7 +22,7 @@ const NODES_MIN: usize = 32;
 const NODES_PER_SUBJECT: usize = 2;
 
 /// The bytes of a file.
-pub(in crate::subjects) trait Source {
+pub(in crate::subjects) trait IndexByteSource {
     /// False only for a fuzzer, which would never get past a checksum.
     const HAS_CHECKSUMS: bool = true;
 
@@ -29,21 +32,22 @@ pub(in crate::subjects) trait Source {
 
 /// An open file.
 #[derive(Debug)]
-pub(in crate::subjects) struct FileReader<S> {
+pub(in crate::subjects) struct IndexFileReader<S> {
     source: S,
     bytes: u64,
-    footer: Footer,
+    footer: IndexFileFooter,
 }
 
-impl<S: Source> FileReader<S> {
+impl<S: IndexByteSource> IndexFileReader<S> {
     /// Opens a file of this length.
-    pub(in crate::subjects) fn open(source: S, bytes: u64) -> Result<Self, Damaged> {
+    pub(in crate::subjects) fn open(source: S, bytes: u64) -> Result<Self, IndexFileReadError> {
         let offset = bytes.checked_sub(FOOTER_BYTES + CHECKSUM_BYTES);
-        let at = Extent {
-            offset: offset.ok_or(Damaged::Invalid("length"))?,
+        let at = IndexBlockExtent {
+            offset: offset.ok_or(IndexFileReadError::Invalid("length"))?,
             length: FOOTER_BYTES,
         };
-        let footer = Footer::decode(&block(&source, at, 0)?, at.offset).ok_or(Damaged::Invalid("footer"))?;
+        let footer = IndexFileFooter::decode(&block(&source, at, 0)?, at.offset)
+            .ok_or(IndexFileReadError::Invalid("footer"))?;
         Ok(Self {
             source,
             bytes,
@@ -51,7 +55,7 @@ impl<S: Source> FileReader<S> {
         })
     }
 
-    pub(in crate::subjects) fn coverage(&self) -> Coverage {
+    pub(in crate::subjects) fn coverage(&self) -> IndexFileCoverage {
         self.footer.coverage
     }
 
@@ -67,9 +71,9 @@ impl<S: Source> FileReader<S> {
 
     pub(in crate::subjects) fn search(
         &self,
-        pattern: &Pattern,
-        visitor: &mut impl Visitor,
-    ) -> Result<(), Damaged> {
+        pattern: &SubjectPattern,
+        visitor: &mut impl MatchVisitor,
+    ) -> Result<(), IndexFileReadError> {
         if pattern.is_prefix || self.may_have(&pattern.text)? {
             self.walk()
                 .search(self.footer.root, self.footer.height, pattern, visitor)?;
@@ -77,15 +81,15 @@ impl<S: Source> FileReader<S> {
         Ok(())
     }
 
-    pub(in crate::subjects) fn list(&self, page: &mut Page) -> Result<(), Damaged> {
+    pub(in crate::subjects) fn list(&self, page: &mut SubjectListPage) -> Result<(), IndexFileReadError> {
         self.walk().list(self.footer.root, self.footer.height, &[], page)
     }
 
-    pub(in crate::subjects) fn entries(&self) -> Result<Entries<'_, S>, Damaged> {
-        let mut entries = Entries {
+    pub(in crate::subjects) fn entries(&self) -> Result<IndexEntryCursor<'_, S>, IndexFileReadError> {
+        let mut entries = IndexEntryCursor {
             walk: self.walk(),
             path: Vec::new(),
-            times: Times::default(),
+            times: LeafTimestamps::default(),
             index: OperationIndex(0),
             time: None,
         };
@@ -94,19 +98,19 @@ impl<S: Source> FileReader<S> {
         Ok(entries)
     }
 
-    fn may_have(&self, subject: &[u8]) -> Result<bool, Damaged> {
-        let probe = Probe::new(subject, self.footer.filter_blocks);
+    fn may_have(&self, subject: &[u8]) -> Result<bool, IndexFileReadError> {
+        let probe = BloomProbe::new(subject, self.footer.filter_blocks);
         let at = self.footer.filter_block(probe.block);
         let block = self.block(at.expect("the footer was checked"))?;
         Ok(probe.is_set(block.first_chunk().expect("a whole block was read")))
     }
 
-    fn block(&self, at: Extent) -> Result<Vec<u8>, Damaged> {
+    fn block(&self, at: IndexBlockExtent) -> Result<Vec<u8>, IndexFileReadError> {
         block(&self.source, at, self.footer.coverage.seed(at.offset))
     }
 
     /// The times of the leaf at this offset. Damaged times cannot be told from absent times, and the log has them too.
-    fn times(&self, leaf: u64) -> Result<Times, Damaged> {
+    fn times(&self, leaf: u64) -> Result<LeafTimestamps, IndexFileReadError> {
         let longest = (TIMES_BYTES_MAX + LENGTH_BYTES) as u64 + CHECKSUM_BYTES;
         let offset = leaf.saturating_sub(longest);
         let mut before = vec![0; usize::try_from(leaf - offset).expect("a few KiB")];
@@ -119,11 +123,11 @@ impl<S: Source> FileReader<S> {
             let seed = self.footer.coverage.seed(offset + start as u64);
             (!S::HAS_CHECKSUMS || *found == checksum(content, seed)).then(|| content.to_vec())
         };
-        Ok(Times::new(checked().unwrap_or_default()))
+        Ok(LeafTimestamps::new(checked().unwrap_or_default()))
     }
 
-    fn walk(&self) -> Walk<'_, S> {
-        Walk {
+    fn walk(&self) -> BTreeWalk<'_, S> {
+        BTreeWalk {
             reader: self,
             bytes_left: self.bytes,
             nodes: 0,
@@ -131,40 +135,50 @@ impl<S: Source> FileReader<S> {
     }
 }
 
-fn block<S: Source>(source: &S, at: Extent, seed: u64) -> Result<Vec<u8>, Damaged> {
+fn block<S: IndexByteSource>(
+    source: &S,
+    at: IndexBlockExtent,
+    seed: u64,
+) -> Result<Vec<u8>, IndexFileReadError> {
     if at.length > NODE_BYTES_MAX {
-        return Err(Damaged::Invalid("length of a block"));
+        return Err(IndexFileReadError::Invalid("length of a block"));
     }
     let mut bytes = vec![0; usize::try_from(at.length + CHECKSUM_BYTES).expect("a few KiB")];
     source.read(at.offset, &mut bytes)?;
     let (content, found) = bytes.split_last_chunk().expect("a checksum was read");
     if S::HAS_CHECKSUMS && *found != checksum(content, seed) {
-        return Err(Damaged::Checksum(at.offset));
+        return Err(IndexFileReadError::Checksum(at.offset));
     }
     bytes.truncate(content.len());
     Ok(bytes)
 }
 
 /// One pass through the tree.
-struct Walk<'a, S> {
-    reader: &'a FileReader<S>,
-    /// A pass reads no node twice. So this ends it, whatever the nodes refer to.
+struct BTreeWalk<'a, S> {
+    reader: &'a IndexFileReader<S>,
+    /// A pass reads no node twice, so this limit ends it even if the nodes refer to each other in a cycle.
     bytes_left: u64,
     /// The number of nodes that were read.
     nodes: usize,
 }
 
-impl<S: Source> Walk<'_, S> {
-    fn node(&mut self, at: Extent) -> Result<Node, Damaged> {
+impl<S: IndexByteSource> BTreeWalk<'_, S> {
+    fn node(&mut self, at: IndexBlockExtent) -> Result<BTreeNodeReader, IndexFileReadError> {
         let bytes = self.reader.block(at)?;
         let left = self.bytes_left.checked_sub(at.length + CHECKSUM_BYTES);
-        self.bytes_left = left.ok_or(Damaged::Invalid("tree"))?;
+        self.bytes_left = left.ok_or(IndexFileReadError::Invalid("tree"))?;
         self.nodes += 1;
-        Ok(Node::new(bytes))
+        Ok(BTreeNodeReader::new(bytes))
     }
 
     /// Offers the subjects below a node. `before` is the subject of the entry that precedes them in the file.
-    fn list(&mut self, at: Extent, height: u64, before: &[u8], page: &mut Page) -> Result<(), Damaged> {
+    fn list(
+        &mut self,
+        at: IndexBlockExtent,
+        height: u64,
+        before: &[u8],
+        page: &mut SubjectListPage,
+    ) -> Result<(), IndexFileReadError> {
         let mut node = self.node(at)?;
         let Some(below) = height.checked_sub(1) else {
             return list_leaf(node, self.reader.times(at.offset)?, page);
@@ -175,7 +189,7 @@ impl<S: Source> Walk<'_, S> {
             if !page.begins_after(&node.subject) {
                 if before == node.subject && child.highest <= last {
                     // The child has a single subject, so a subject with many operations is passed without reading them.
-                    let latest = Latest {
+                    let latest = LatestSubjectOperation {
                         index: child.highest,
                         time: None,
                     };
@@ -197,11 +211,11 @@ impl<S: Source> Walk<'_, S> {
 
     fn search(
         &mut self,
-        at: Extent,
+        at: IndexBlockExtent,
         height: u64,
-        pattern: &Pattern,
-        visitor: &mut impl Visitor,
-    ) -> Result<(), Damaged> {
+        pattern: &SubjectPattern,
+        visitor: &mut impl MatchVisitor,
+    ) -> Result<(), IndexFileReadError> {
         let mut node = self.node(at)?;
         let Some(below) = height.checked_sub(1) else {
             while let Some(index) = node.next_operation()? {
@@ -226,7 +240,7 @@ impl<S: Source> Walk<'_, S> {
             }
         }
         // The nearest operations of a subject come first, and rule out its other children.
-        if visitor.direction() == Direction::Backward {
+        if visitor.direction() == SearchDirection::Backward {
             children.reverse();
         }
         for child in children {
@@ -239,7 +253,11 @@ impl<S: Source> Walk<'_, S> {
 }
 
 /// Offers the latest operation of each subject of a leaf.
-fn list_leaf(mut leaf: Node, mut times: Times, page: &mut Page) -> Result<(), Damaged> {
+fn list_leaf(
+    mut leaf: BTreeNodeReader,
+    mut times: LeafTimestamps,
+    page: &mut SubjectListPage,
+) -> Result<(), IndexFileReadError> {
     let mut subject = Vec::new();
     let mut latest = None;
     while let Some(index) = leaf.next_operation()? {
@@ -257,7 +275,7 @@ fn list_leaf(mut leaf: Node, mut times: Times, page: &mut Page) -> Result<(), Da
             subject.clone_from(&leaf.subject);
         }
         if index <= *page.operations.end() {
-            latest = Some(Latest { index, time });
+            latest = Some(LatestSubjectOperation { index, time });
         }
     }
     if let Some(latest) = latest {
@@ -267,17 +285,17 @@ fn list_leaf(mut leaf: Node, mut times: Times, page: &mut Page) -> Result<(), Da
 }
 
 /// Goes through the operations of a file, in the order of their subjects and indexes.
-pub(in crate::subjects) struct Entries<'a, S> {
-    walk: Walk<'a, S>,
+pub(in crate::subjects) struct IndexEntryCursor<'a, S> {
+    walk: BTreeWalk<'a, S>,
     /// From the root to the current leaf; empty at the end.
-    path: Vec<Node>,
+    path: Vec<BTreeNodeReader>,
     /// The times of the current leaf.
-    times: Times,
+    times: LeafTimestamps,
     index: OperationIndex,
     time: Option<UnixMicros>,
 }
 
-impl<S: Source> Entries<'_, S> {
+impl<S: IndexByteSource> IndexEntryCursor<'_, S> {
     /// `None` at the end.
     pub(in crate::subjects) fn current(&self) -> Option<(&[u8], OperationIndex)> {
         self.path.last().map(|leaf| (&*leaf.subject, self.index))
@@ -292,7 +310,7 @@ impl<S: Source> Entries<'_, S> {
         self.path.len() as u64 > self.walk.reader.footer.height
     }
 
-    fn enter(&mut self, at: Extent) -> Result<(), Damaged> {
+    fn enter(&mut self, at: IndexBlockExtent) -> Result<(), IndexFileReadError> {
         self.path.push(self.walk.node(at)?);
         if self.is_in_leaf() {
             self.times = self.walk.reader.times(at.offset)?;
@@ -300,7 +318,7 @@ impl<S: Source> Entries<'_, S> {
         Ok(())
     }
 
-    pub(in crate::subjects) fn advance(&mut self) -> Result<(), Damaged> {
+    pub(in crate::subjects) fn advance(&mut self) -> Result<(), IndexFileReadError> {
         loop {
             let is_leaf = self.is_in_leaf();
             let Some(node) = self.path.last_mut() else {

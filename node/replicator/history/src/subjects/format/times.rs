@@ -14,15 +14,15 @@ pub(super) const LENGTH_BYTES: usize = 2;
 
 /// The content of a block, which is either being written or being read. Without content, all times are unknown.
 #[derive(Debug, Default)]
-pub(super) struct Times {
+pub(super) struct LeafTimestamps {
     pub(super) bytes: Vec<u8>,
     /// The number of bytes that were read.
-    taken: usize,
+    consumed: usize,
     /// The last known time that was written or read.
     previous: u64,
 }
 
-impl Times {
+impl LeafTimestamps {
     pub(super) fn new(bytes: Vec<u8>) -> Self {
         Self {
             bytes,
@@ -44,9 +44,9 @@ impl Times {
 
     /// The time of the next entry.
     pub(super) fn take(&mut self) -> Option<UnixMicros> {
-        let mut rest = self.bytes.get(self.taken..).filter(|rest| !rest.is_empty())?;
+        let mut rest = self.bytes.get(self.consumed..).filter(|rest| !rest.is_empty())?;
         let number = decode_varint(&mut rest).ok()?;
-        self.taken = self.bytes.len() - rest.len();
+        self.consumed = self.bytes.len() - rest.len();
         let zigzag = number.checked_sub(1)?;
         self.previous = self
             .previous

@@ -5,31 +5,31 @@ use std::io::{self, Write};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use super::bloom::{self, BLOCK_BYTES, Probe};
-use super::node::{Child, Draft};
-use super::{CHECKSUM_BYTES, Coverage, Extent, Footer, checksum};
+use super::bloom::{self, BLOCK_BYTES, BloomProbe};
+use super::node::{BTreeChildRef, BTreeNodeBuilder};
+use super::{CHECKSUM_BYTES, IndexBlockExtent, IndexFileCoverage, IndexFileFooter, checksum};
 
 /// A file that is being written.
-pub(in crate::subjects) struct Writer<W> {
+pub(in crate::subjects) struct IndexFileWriter<W> {
     out: W,
-    coverage: Coverage,
+    coverage: IndexFileCoverage,
     offset: u64,
     /// The leaf first.
-    levels: Vec<Draft>,
+    levels: Vec<BTreeNodeBuilder>,
     filter: Vec<[u8; BLOCK_BYTES]>,
     subjects: u64,
     /// The subject of the last entry.
     subject: Vec<u8>,
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> IndexFileWriter<W> {
     /// `subjects` is an estimate of their number, for the size of the filter.
-    pub(in crate::subjects) fn new(out: W, coverage: Coverage, subjects: u64) -> Self {
+    pub(in crate::subjects) fn new(out: W, coverage: IndexFileCoverage, subjects: u64) -> Self {
         Self {
             out,
             coverage,
             offset: 0,
-            levels: vec![Draft::default()],
+            levels: vec![BTreeNodeBuilder::default()],
             filter: (0..bloom::blocks(subjects)).map(|_| [0; BLOCK_BYTES]).collect(),
             subjects: 0,
             subject: Vec::new(),
@@ -44,7 +44,7 @@ impl<W: Write> Writer<W> {
         time: Option<UnixMicros>,
     ) -> io::Result<()> {
         if subject != self.subject {
-            let probe = Probe::new(subject, self.filter.len() as u64);
+            let probe = BloomProbe::new(subject, self.filter.len() as u64);
             probe.set(&mut self.filter[usize::try_from(probe.block).expect("the filter is in memory")]);
             self.subjects += 1;
             subject.clone_into(&mut self.subject);
@@ -65,7 +65,7 @@ impl<W: Write> Writer<W> {
             height += 1;
         }
         let root = std::mem::take(&mut self.levels[height]);
-        let footer = Footer {
+        let footer = IndexFileFooter {
             coverage: self.coverage,
             subjects: self.subjects,
             height: height as u64,
@@ -89,13 +89,13 @@ impl<W: Write> Writer<W> {
         };
         let at = self.node(&node)?;
         if level + 1 == self.levels.len() {
-            self.levels.push(Draft::default());
+            self.levels.push(BTreeNodeBuilder::default());
         }
-        self.levels[level + 1].add_child(&node.subject, Child { lowest, highest, at });
+        self.levels[level + 1].add_child(&node.subject, BTreeChildRef { lowest, highest, at });
         Ok(())
     }
 
-    fn node(&mut self, node: &Draft) -> io::Result<Extent> {
+    fn node(&mut self, node: &BTreeNodeBuilder) -> io::Result<IndexBlockExtent> {
         let times = &node.times.bytes;
         if times.iter().any(|byte| *byte != 0) {
             let length = u16::try_from(times.len()).expect("a few KiB").to_le_bytes();
@@ -106,13 +106,13 @@ impl<W: Write> Writer<W> {
         self.block(&node.bytes)
     }
 
-    fn block(&mut self, content: &[u8]) -> io::Result<Extent> {
+    fn block(&mut self, content: &[u8]) -> io::Result<IndexBlockExtent> {
         let offset = self.offset;
         let length = content.len() as u64;
         self.out.write_all(content)?;
         self.out
             .write_all(&checksum(content, self.coverage.seed(offset)))?;
         self.offset += length + CHECKSUM_BYTES;
-        Ok(Extent { offset, length })
+        Ok(IndexBlockExtent { offset, length })
     }
 }

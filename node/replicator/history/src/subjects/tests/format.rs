@@ -8,16 +8,18 @@ use raftlog_replicate_log::{LogOperation, OperationPosition};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::{Question, any_subject, append, filter};
-use crate::subjects::format::{Coverage, Damaged, FileReader, Source, Writer};
-use crate::subjects::range::Nearest;
-use crate::subjects::table::Table;
-use crate::subjects::{Direction, Filter, Found, SearchRange};
+use super::{IndexSearchCase, any_subject, append, filter};
+use crate::subjects::format::{
+    IndexByteSource, IndexFileCoverage, IndexFileReadError, IndexFileReader, IndexFileWriter,
+};
+use crate::subjects::range::NearestMatchCollector;
+use crate::subjects::table::SubjectMemtable;
+use crate::subjects::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
 
 /// A file, and the number of reads.
-pub(super) struct Counted<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
+pub(super) struct ReadCountingSource<'a>(pub(super) &'a [u8], pub(super) &'a Cell<usize>);
 
-impl Source for Counted<'_> {
+impl IndexByteSource for ReadCountingSource<'_> {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.1.set(self.1.get() + 1);
         let mut rest = self.0.get(usize::try_from(offset).unwrap()..).unwrap_or_default();
@@ -28,14 +30,14 @@ impl Source for Counted<'_> {
 /// A log and its file.
 fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<LogOperation>, Vec<u8>) {
     let mut log = Vec::new();
-    let mut table = Table::after(OperationPosition::default());
+    let mut table = SubjectMemtable::after(OperationPosition::default());
     for _ in 0..operations {
         append(&mut log, &any_subject(random), random);
         table.add(log.last().unwrap());
     }
     let first = table.first;
     let last = table.last;
-    let mut writer = Writer::new(Vec::new(), Coverage { first, last }, table.subjects());
+    let mut writer = IndexFileWriter::new(Vec::new(), IndexFileCoverage { first, last }, table.subjects());
     for (subject, entry) in table.entries() {
         writer.add(subject, entry.index, entry.time).unwrap();
     }
@@ -43,14 +45,19 @@ fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<LogOperation>, Ve
 }
 
 /// Returns the result, and the number of blocks that were read after the footer.
-fn search(file: &[u8], filter: &Filter, range: SearchRange, count: usize) -> Result<(Found, usize), Damaged> {
+fn search(
+    file: &[u8],
+    filter: &SubjectFilter,
+    range: SearchRange,
+    count: usize,
+) -> Result<(IndexSearchResult, usize), IndexFileReadError> {
     let reads = Cell::new(0);
-    let reader = FileReader::open(Counted(file, &reads), file.len() as u64)?;
-    let mut nearest = Nearest::new(range, count);
+    let reader = IndexFileReader::open(ReadCountingSource(file, &reads), file.len() as u64)?;
+    let mut nearest = NearestMatchCollector::new(range, count);
     for pattern in filter.patterns() {
         reader.search(pattern, &mut nearest)?;
     }
-    Ok((nearest.found(), reads.get() - 1))
+    Ok((nearest.into_result(), reads.get() - 1))
 }
 
 #[test]
@@ -60,15 +67,13 @@ fn a_file_has_the_matches_of_its_log_and_is_read_only_where_they_are() {
     let (log, file) = written(OPERATIONS.try_into().unwrap(), random);
     let mut given_up = 0;
     for _ in 0..100 {
-        let question = Question::any(1, OPERATIONS, random);
-        let (found, _) = search(&file, &question.filter(), question.range, question.count).unwrap();
-        given_up += usize::from(!question.check(&found, &log));
-        let is_cut_short = found
-            .indexes
-            .is_some_and(|indexes| indexes.len() < question.count);
+        let request = IndexSearchCase::any(1, OPERATIONS, random);
+        let (found, _) = search(&file, &request.filter(), request.range, request.count).unwrap();
+        given_up += usize::from(!request.check(&found, &log));
+        let is_cut_short = found.indexes.is_some_and(|indexes| indexes.len() < request.count);
         assert!(
-            !is_cut_short || question.range.beyond(found.reached).is_none(),
-            "{question:?}"
+            !is_cut_short || request.range.beyond(found.reached).is_none(),
+            "{request:?}"
         );
     }
     assert!((1..30).contains(&given_up), "{given_up}");
@@ -80,11 +85,12 @@ fn a_file_has_the_matches_of_its_log_and_is_read_only_where_they_are() {
             .1
     };
     assert!(file.len() > 120 * 4_096);
-    assert!(reads(&["orders/77"], &[], 1, Direction::Forward) <= 6);
-    assert!(reads(&["hot"], &[], OPERATIONS / 2, Direction::Forward) <= 8);
-    assert!(reads(&["hot"], &[], 1, Direction::Backward) <= 8);
-    assert!(reads(&[], &["orders/"], OPERATIONS / 2, Direction::Forward) <= 12);
-    let absent = (0..1_000).map(|number| reads(&[&format!("new/{number}")], &[], 1, Direction::Backward));
+    assert!(reads(&["orders/77"], &[], 1, SearchDirection::Forward) <= 6);
+    assert!(reads(&["hot"], &[], OPERATIONS / 2, SearchDirection::Forward) <= 8);
+    assert!(reads(&["hot"], &[], 1, SearchDirection::Backward) <= 8);
+    assert!(reads(&[], &["orders/"], OPERATIONS / 2, SearchDirection::Forward) <= 12);
+    let absent =
+        (0..1_000).map(|number| reads(&[&format!("new/{number}")], &[], 1, SearchDirection::Backward));
     assert!(absent.sum::<usize>() < 1_060);
 }
 
@@ -93,18 +99,18 @@ fn a_damaged_file_is_refused_or_gives_the_right_answer() {
     let random = &mut ChaCha8Rng::seed_from_u64(2);
     let (_, file) = written(250, random);
     let filter = filter(&["hot", "orders/5"], &["long/1"]).unwrap().unwrap();
-    let range = SearchRange::new(OperationIndex(1), OperationIndex(250), Direction::Forward).unwrap();
+    let range = SearchRange::new(OperationIndex(1), OperationIndex(250), SearchDirection::Forward).unwrap();
     let right = search(&file, &filter, range, 512).unwrap().0;
-    let mut refused = 0;
+    let mut rejected = 0;
     // All of the root, the filter and the footer, and samples of the leaves.
     for at in (0..file.len()).filter(|at| at.is_multiple_of(7) || at + 800 > file.len()) {
         let mut damaged = file.clone();
         damaged[at] ^= 1 << (at % 8);
         match search(&damaged, &filter, range, 512) {
             Ok((found, _)) => assert_eq!(found, right, "at {at}"),
-            Err(_) => refused += 1,
+            Err(_) => rejected += 1,
         }
         assert!(search(&file[..at], &filter, range, 512).is_err(), "cut at {at}");
     }
-    assert!(refused > 500, "{refused}");
+    assert!(rejected > 500, "{rejected}");
 }

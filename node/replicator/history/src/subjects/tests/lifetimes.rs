@@ -14,13 +14,15 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Question, any_subject, append, filter};
-use crate::committed::{CommittedLog, Origin, ReadError};
+use super::{IndexSearchCase, any_subject, append, filter};
+use crate::committed::{CommittedLog, LogOrigin, LogReadError};
 use crate::reader::OperationReader;
-use crate::subjects::table::Limits;
-use crate::subjects::{Direction, IndexSetup, NotLookedUp, SearchRange, SubjectIndex, files};
+use crate::subjects::table::MemtableLimits;
+use crate::subjects::{
+    SearchDirection, SearchRange, SubjectIndex, SubjectIndexConfig, SubjectLookupError, files,
+};
 
-const LIMITS: Limits = Limits {
+const LIMITS: MemtableLimits = MemtableLimits {
     bytes: 16 << 10,
     log_bytes: 32 << 10,
 };
@@ -28,7 +30,7 @@ const LONG: Duration = Duration::from_secs(30);
 
 /// All operations are committed.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct MockLogState {
     pub(super) operations: Vec<LogOperation>,
     pub(super) dropped: usize,
     /// The number of reads so far.
@@ -37,7 +39,7 @@ pub(super) struct History {
     delay: Duration,
 }
 
-impl History {
+impl MockLogState {
     /// A log that takes seconds to read.
     fn slow(operations: usize, random: &mut ChaCha8Rng) -> Arc<Mutex<Self>> {
         let mut log = Self {
@@ -58,14 +60,18 @@ impl History {
     }
 }
 
-pub(super) struct Process {
-    pub(super) log: Arc<Mutex<History>>,
-    published: Published,
+pub(super) struct SubjectIndexFixture {
+    pub(super) log: Arc<Mutex<MockLogState>>,
+    published: MockLogChannels,
     index: SubjectIndex,
 }
 
 /// Runs a process, and kills it when `test` returns.
-pub(super) fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl AsyncFnOnce(&Process)) {
+pub(super) fn run_process(
+    directory: &Path,
+    log: &Arc<Mutex<MockLogState>>,
+    test: impl AsyncFnOnce(&SubjectIndexFixture),
+) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -74,17 +80,17 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl Async
             let log = log.lock().unwrap();
             (log.position(log.operations.len()), log.position(log.dropped))
         };
-        let published = Published {
+        let published = MockLogChannels {
             commit: watch::Sender::new(commit.index),
             dropped: watch::Sender::new(dropped),
             first_subject: watch::Sender::new(None),
         };
-        let served = Served {
+        let served = MockCommittedLog {
             busy: tokio::sync::Mutex::default(),
             log: Arc::clone(log),
             published: published.clone(),
         };
-        let setup = IndexSetup {
+        let setup = SubjectIndexConfig {
             node: 1,
             directory: directory.to_owned(),
             limits: LIMITS,
@@ -94,7 +100,7 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl Async
         };
         let (index, upkeep) = SubjectIndex::open(Box::new(served), setup);
         let log = Arc::clone(log);
-        let process = Process {
+        let process = SubjectIndexFixture {
             log,
             published,
             index,
@@ -108,7 +114,7 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl Async
 
 /// The values that a process announces about its log.
 #[derive(Debug, Clone)]
-struct Published {
+struct MockLogChannels {
     commit: watch::Sender<OperationIndex>,
     dropped: watch::Sender<OperationPosition>,
     first_subject: watch::Sender<Option<OperationIndex>>,
@@ -116,15 +122,15 @@ struct Published {
 
 /// The log as the index sees it.
 #[derive(Debug)]
-struct Served {
-    /// The core answers one read at a time.
+struct MockCommittedLog {
+    /// The core serves one read at a time.
     busy: tokio::sync::Mutex<()>,
-    log: Arc<Mutex<History>>,
-    published: Published,
+    log: Arc<Mutex<MockLogState>>,
+    published: MockLogChannels,
 }
 
 #[tonic::async_trait]
-impl CommittedLog for Served {
+impl CommittedLog for MockCommittedLog {
     fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
         watch::channel(OperationIndex(0)).1
     }
@@ -134,7 +140,7 @@ impl CommittedLog for Served {
         from: OperationIndex,
         to: OperationIndex,
         _: usize,
-    ) -> Result<Vec<LogOperation>, ReadError> {
+    ) -> Result<Vec<LogOperation>, LogReadError> {
         let _busy = self.busy.lock().await;
         let delay = self.log.lock().unwrap().delay;
         if delay.is_zero() {
@@ -146,13 +152,13 @@ impl CommittedLog for Served {
         log.reads += 1;
         let first = OperationIndex(log.dropped as u64 + 1);
         if from < first {
-            return Err(ReadError::Dropped { from, first });
+            return Err(LogReadError::Dropped { from, first });
         }
         let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
         Ok(log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec())
     }
 
-    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, ReadError> {
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<LogOperation>, LogReadError> {
         Ok(self.fetch(index, index, 1).await?.pop())
     }
 
@@ -181,8 +187,8 @@ impl CommittedLog for Served {
         }
     }
 
-    fn origin(&self) -> Origin {
-        Origin {
+    fn origin(&self) -> LogOrigin {
+        LogOrigin {
             cluster: None,
             parent: None,
             is_known: false,
@@ -190,9 +196,9 @@ impl CommittedLog for Served {
     }
 }
 
-impl Process {
+impl SubjectIndexFixture {
     pub(super) fn reader(&self) -> Arc<OperationReader> {
-        let served = Served {
+        let served = MockCommittedLog {
             busy: tokio::sync::Mutex::default(),
             log: Arc::clone(&self.log),
             published: self.published.clone(),
@@ -233,7 +239,7 @@ impl Process {
         self.publish(&log);
     }
 
-    fn publish(&self, log: &History) {
+    fn publish(&self, log: &MockLogState) {
         let commit = log.position(log.operations.len());
         self.published.commit.send_replace(commit.index);
         self.published.dropped.send_replace(log.position(log.dropped));
@@ -257,31 +263,31 @@ impl Process {
             })
             .filter(|(subject, _)| !subject.is_empty())
             .collect();
-        let question = (dropped < last).then(|| Question::any(dropped as u64 + 1, last as u64, random));
+        let request = (dropped < last).then(|| IndexSearchCase::any(dropped as u64 + 1, last as u64, random));
         let mut is_exact = true;
-        if let Some(question) = question {
+        if let Some(request) = request {
             let found = self
                 .index
-                .search(&question.filter(), question.range, question.count)
+                .search(&request.filter(), request.range, request.count)
                 .await;
-            is_exact = question.check(&found.unwrap(), &self.log.lock().unwrap().operations);
+            is_exact = request.check(&found.unwrap(), &self.log.lock().unwrap().operations);
         }
         let asked: Vec<_> = asked
             .iter()
             .map(|(subject, since)| (&**subject, OperationIndex(*since)))
             .collect();
-        let answer = loop {
+        let response = loop {
             match self.index.look_up(&asked, OperationIndex(last as u64)).await {
-                Err(NotLookedUp::Late) => {}
-                answer => break answer.unwrap(),
+                Err(SubjectLookupError::TimedOut) => {}
+                response => break response.unwrap(),
             }
         };
         assert_eq!(
-            (answer.first.0, answer.through.0),
+            (response.first.0, response.through.0),
             (dropped as u64 + 1, last as u64)
         );
         let log = self.log.lock().unwrap();
-        for ((subject, since), found) in asked.into_iter().zip(answer.last_indexes) {
+        for ((subject, since), found) in asked.into_iter().zip(response.last_indexes) {
             let expected = log.operations[dropped..]
                 .iter()
                 .rfind(|it| it.subject() == subject);
@@ -294,7 +300,7 @@ impl Process {
         is_exact
     }
 
-    /// Waits until the upkeep has nothing to do.
+    /// Waits until the background maintenance has nothing to do.
     pub(super) async fn settled(&self) {
         let shared = &self.index.0;
         let (dropped, last) = self.counts();
@@ -333,7 +339,7 @@ fn paths(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Damages or removes a file, or brings back one that was seen earlier.
-fn disturb(directory: &Path, seen: &mut Vec<(PathBuf, Vec<u8>)>, random: &mut ChaCha8Rng) {
+fn inject_file_fault(directory: &Path, seen: &mut Vec<(PathBuf, Vec<u8>)>, random: &mut ChaCha8Rng) {
     for path in paths(directory) {
         let mut bytes = fs::read(&path).unwrap();
         seen.push((path.clone(), bytes.clone()));
@@ -362,7 +368,7 @@ fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
         let log = Arc::default();
         let mut seen = Vec::new();
         for _ in 0..8 {
-            live(directory.path(), &log, async |process| {
+            run_process(directory.path(), &log, async |process| {
                 for _ in 0..8 {
                     let (dropped, last) = process.counts();
                     let count = random.random_range(1..500);
@@ -379,7 +385,7 @@ fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
                 }
                 discarded += process.index.0.metrics.discarded.get();
             });
-            disturb(directory.path(), &mut seen, random);
+            inject_file_fault(directory.path(), &mut seen, random);
             // The log loses its end, and may get another before the index runs again.
             let mut log = log.lock().unwrap();
             let kept = log
@@ -402,7 +408,7 @@ fn files_are_merged_kept_over_a_restart_and_dropped_with_the_log() {
     let temporary = tempfile::tempdir().unwrap();
     let log = Arc::default();
     let directory = temporary.path();
-    live(directory, &log, async |process| {
+    run_process(directory, &log, async |process| {
         process.commit(&vec![String::new(); 5_000], random);
         process.settled().await;
         assert!(process.check(random).await);
@@ -413,7 +419,7 @@ fn files_are_merged_kept_over_a_restart_and_dropped_with_the_log() {
         assert!((1..=9).contains(&process.index.0.parts().files().count()));
     });
     let oldest = files::list(directory).unwrap().into_iter().min().unwrap();
-    live(directory, &log, async |process| {
+    run_process(directory, &log, async |process| {
         let mut changes = process.index.0.loaded().await.unwrap();
         assert!(process.index.0.metrics.missing.get() < 500);
         assert!(process.index.0.parts().files().any(|file| file.path == oldest));
@@ -429,13 +435,16 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
     let random = &mut ChaCha8Rng::seed_from_u64(1);
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path().join("later");
-    live(&directory, &Arc::default(), async |process| {
+    run_process(&directory, &Arc::default(), async |process| {
         process.commit(&subjects(3_000, random), random);
         let index = &process.index;
         let last = OperationIndex(3_000);
         let unused = [("unused", OperationIndex(0))];
-        assert_eq!(index.look_up(&unused, last).await, Err(NotLookedUp::Late));
-        let range = SearchRange::new(OperationIndex(2_000), last, Direction::Forward).unwrap();
+        assert_eq!(
+            index.look_up(&unused, last).await,
+            Err(SubjectLookupError::TimedOut)
+        );
+        let range = SearchRange::new(OperationIndex(2_000), last, SearchDirection::Forward).unwrap();
         let found = index
             .search(&filter(&["hot"], &[]).unwrap().unwrap(), range, 1)
             .await;
@@ -449,9 +458,9 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
 
 #[test]
 fn a_gap_is_filled_from_its_end() {
-    let log = History::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
+    let log = MockLogState::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
     let directory = tempfile::tempdir().unwrap();
-    live(directory.path(), &log, async |process| {
+    run_process(directory.path(), &log, async |process| {
         let shared = &process.index.0;
         let since = OperationIndex(15_500);
         let mut changes = shared.loaded().await.unwrap();
@@ -460,21 +469,21 @@ fn a_gap_is_filled_from_its_end() {
         }
         assert!(shared.metrics.missing.get() > 14_000);
         let asked = [("unused", since)];
-        let answer = process.index.look_up(&asked, OperationIndex(16_000)).await;
-        assert_eq!(answer.unwrap().last_indexes, [None]);
+        let response = process.index.look_up(&asked, OperationIndex(16_000)).await;
+        assert_eq!(response.unwrap().last_indexes, [None]);
     });
 }
 
 #[test]
 fn the_first_subject_has_earlier_tables_written() {
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut log = History {
+    let mut log = MockLogState {
         delay: Duration::from_millis(10),
-        ..History::default()
+        ..MockLogState::default()
     };
     append(&mut log.operations, "", random);
     let directory = tempfile::tempdir().unwrap();
-    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         process.settled().await;
         process.commit(&["first".to_owned()], random);
         process.settled().await;

@@ -12,18 +12,18 @@ use raftlog_time::UnixMicros;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::format::Counted;
-use super::lifetimes::{History, Process, live, subjects};
+use super::format::ReadCountingSource;
+use super::lifetimes::{MockLogState, SubjectIndexFixture, run_process, subjects};
 use super::{any_subject, append};
-use crate::committed::ReadError;
-use crate::reader::logged;
-use crate::subjects::format::{Coverage, FileReader, Writer};
-use crate::subjects::{Latest, Page};
+use crate::committed::LogReadError;
+use crate::reader::to_logged_operation;
+use crate::subjects::format::{IndexFileCoverage, IndexFileReader, IndexFileWriter};
+use crate::subjects::{LatestSubjectOperation, SubjectListPage};
 
 async fn page(
-    process: &Process,
+    process: &SubjectIndexFixture,
     request: &v1::ListSubjectsRequest,
-) -> Result<v1::ListSubjectsResponse, ReadError> {
+) -> Result<v1::ListSubjectsResponse, LogReadError> {
     let reader = process.reader();
     let to = OperationIndex(request.to_index);
     loop {
@@ -31,12 +31,12 @@ async fn page(
             .list_subjects(
                 request,
                 to,
-                crate::reader::Hashes::Shown,
+                crate::reader::HashVisibility::Shown,
                 raftlog_net::budget::ClientFairnessKey::default(),
             )
             .await
         {
-            Err(ReadError::Busy(_)) => {}
+            Err(LogReadError::Busy(_)) => {}
             Err(failed) => return Err(failed),
             Ok((bytes, _)) => {
                 assert!(bytes.len() <= SUBJECTS_PAGE_BYTES_MAX);
@@ -47,7 +47,7 @@ async fn page(
 }
 
 /// Compares all pages with the operations themselves. Returns their number.
-async fn check(process: &Process, mut request: v1::ListSubjectsRequest) -> usize {
+async fn check(process: &SubjectIndexFixture, mut request: v1::ListSubjectsRequest) -> usize {
     let mut expected = BTreeMap::new();
     for operation in &process.log.lock().unwrap().operations {
         let subject = operation.subject();
@@ -55,7 +55,7 @@ async fn check(process: &Process, mut request: v1::ListSubjectsRequest) -> usize
             && subject.starts_with(&request.prefix)
             && *subject > *request.after
         {
-            let operation = logged(operation.clone());
+            let operation = to_logged_operation(operation.clone());
             let listed = v1::ListedSubject {
                 subject: subject.to_owned(),
                 index: operation.index,
@@ -108,11 +108,11 @@ fn any_request(first: u64, last: u64, random: &mut ChaCha8Rng) -> v1::ListSubjec
 fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
     let directory = tempfile::tempdir().unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut log = History::default();
+    let mut log = MockLogState::default();
     for subject in subjects(3_000, random) {
         append(&mut log.operations, &subject, random);
     }
-    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         // The whole log is a gap at first.
         check(process, all(3_000)).await;
         process.commit(&vec!["hot".to_owned(); 4_000], random);
@@ -132,7 +132,7 @@ fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
 
         process.drop_through(100);
         let whole = page(process, &all(7_500)).await;
-        assert!(matches!(whole, Err(ReadError::Dropped { first, .. }) if first.0 == 101));
+        assert!(matches!(whole, Err(LogReadError::Dropped { first, .. }) if first.0 == 101));
         for _ in 0..5 {
             check(process, any_request(101, 7_500, random)).await;
         }
@@ -143,12 +143,12 @@ fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
 fn a_page_ends_at_its_limit_of_bytes_and_the_list_with_its_last_subject() {
     let directory = tempfile::tempdir().unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut log = History::default();
+    let mut log = MockLogState::default();
     for number in 0..6 {
         append(&mut log.operations, &number.to_string(), random);
         log.operations[number].data = vec![7; 1 << 20].into();
     }
-    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         for (limit, with_operations, pages) in [(6, false, 1), (5, false, 2), (6, true, 2)] {
             let request = v1::ListSubjectsRequest {
                 limit,
@@ -169,7 +169,7 @@ fn file(subjects: u64, hot: u64, has_times: bool) -> Vec<u8> {
         ..OperationPosition::default()
     };
     let first = OperationIndex(1);
-    let mut writer = Writer::new(Vec::new(), Coverage { first, last }, 1);
+    let mut writer = IndexFileWriter::new(Vec::new(), IndexFileCoverage { first, last }, 1);
     for number in 0..subjects {
         let subject = format!("s/{number:08}");
         let further = subjects + 1..=subjects + if subject == HOT { hot } else { 0 };
@@ -184,10 +184,10 @@ fn file(subjects: u64, hot: u64, has_times: bool) -> Vec<u8> {
 }
 
 /// A page of 100 subjects, and the number of blocks that were read for it.
-fn read(file: &[u8], after: &str, from: u64, to: u64) -> (Page, usize) {
+fn read(file: &[u8], after: &str, from: u64, to: u64) -> (SubjectListPage, usize) {
     let reads = Cell::new(0);
-    let reader = FileReader::open(Counted(file, &reads), file.len() as u64).unwrap();
-    let mut page = Page::new("", after, 100, OperationIndex(from)..=OperationIndex(to));
+    let reader = IndexFileReader::open(ReadCountingSource(file, &reads), file.len() as u64).unwrap();
+    let mut page = SubjectListPage::new("", after, 100, OperationIndex(from)..=OperationIndex(to));
     reader.list(&mut page).unwrap();
     (page, reads.get() - 1)
 }
@@ -197,7 +197,8 @@ fn mean_blocks(file: &[u8], subjects: u64) -> f64 {
     let blocks = (0..50).map(|part| {
         let (page, blocks) = read(file, &format!("s/{:08}", part * (subjects / 50)), 1, u64::MAX);
         assert_eq!(page.subjects.len(), 100);
-        let has_time = |latest: &Latest| latest.time == Some(UnixMicros(1_000 * latest.index.0));
+        let has_time =
+            |latest: &LatestSubjectOperation| latest.time == Some(UnixMicros(1_000 * latest.index.0));
         assert!(page.subjects.values().all(has_time));
         f64::from(u32::try_from(blocks).unwrap())
     });

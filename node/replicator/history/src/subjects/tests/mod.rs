@@ -13,7 +13,7 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::filter::InvalidFilter;
-use super::{Direction, Filter, Found, SearchRange};
+use super::{IndexSearchResult, SearchDirection, SearchRange, SubjectFilter};
 
 /// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
 fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
@@ -42,21 +42,21 @@ fn any_subject(random: &mut ChaCha8Rng) -> String {
     }
 }
 
-fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<Filter>, InvalidFilter> {
+fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<SubjectFilter>, InvalidFilter> {
     let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
-    Filter::new(&owned(subjects), &owned(prefixes))
+    SubjectFilter::new(&owned(subjects), &owned(prefixes))
 }
 
 /// A search, and the matches that it should find.
 #[derive(Debug)]
-struct Question {
+struct IndexSearchCase {
     subjects: Vec<String>,
     prefixes: Vec<String>,
     range: SearchRange,
     count: usize,
 }
 
-impl Question {
+impl IndexSearchCase {
     fn any(first: u64, last: u64, random: &mut ChaCha8Rng) -> Self {
         let mut subjects = Vec::new();
         let mut prefixes = Vec::new();
@@ -76,7 +76,7 @@ impl Question {
             })
         });
         ends.sort();
-        let direction = [Direction::Forward, Direction::Backward][random.random_range(0..2)];
+        let direction = [SearchDirection::Forward, SearchDirection::Backward][random.random_range(0..2)];
         Self {
             subjects,
             prefixes,
@@ -85,12 +85,14 @@ impl Question {
         }
     }
 
-    fn filter(&self) -> Filter {
-        Filter::new(&self.subjects, &self.prefixes).unwrap().unwrap()
+    fn filter(&self) -> SubjectFilter {
+        SubjectFilter::new(&self.subjects, &self.prefixes)
+            .unwrap()
+            .unwrap()
     }
 
-    /// Checks an answer. Returns whether it names the matches.
-    fn check(&self, found: &Found, log: &[LogOperation]) -> bool {
+    /// Checks a response. Returns whether it names the matches.
+    fn check(&self, found: &IndexSearchResult, log: &[LogOperation]) -> bool {
         let start = self.range.at(0);
         let filter = self.filter();
         assert!(
@@ -108,7 +110,7 @@ impl Question {
             assert_eq!(filter.matches(subject.as_bytes()), matches, "{self:?}: {subject}");
             expected.extend(matches.then_some(index));
         }
-        if self.range.direction == Direction::Backward {
+        if self.range.direction == SearchDirection::Backward {
             expected.reverse();
         }
         assert_eq!(*indexes, expected, "{self:?}");

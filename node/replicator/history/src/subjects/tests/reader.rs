@@ -1,4 +1,4 @@
-//! Tests of the questions about a log that the reader answers without returning operations: counts, and the operation at a time.
+//! Tests of the reader's queries that return no operations: counts, and the operation at a time.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,24 +7,28 @@ use raftlog_time::UnixMicros;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::lifetimes::{History, Process, live, subjects};
-use super::{Question, append};
-use crate::committed::ReadError;
-use crate::subjects::Filter;
+use super::lifetimes::{MockLogState, SubjectIndexFixture, run_process, subjects};
+use super::{IndexSearchCase, append};
+use crate::committed::LogReadError;
+use crate::subjects::SubjectFilter;
 
 /// Compares random counts with the operations themselves.
-async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)>, random: &mut ChaCha8Rng) {
+async fn check_counts(
+    process: &SubjectIndexFixture,
+    ranges: impl Iterator<Item = (u64, u64)>,
+    random: &mut ChaCha8Rng,
+) {
     let reader = process.reader();
     for (first, last) in ranges {
-        let question = Question::any(first, last, random);
-        let from = question.range.first;
-        let to = question.range.last;
-        for filter in [Some(question.filter()), None] {
+        let request = IndexSearchCase::any(first, last, random);
+        let from = request.range.first;
+        let to = request.range.last;
+        for filter in [Some(request.filter()), None] {
             let mut next = from;
             let mut count = 0;
             while next <= to {
                 let (matches, through) = reader.count_subjects(filter.as_ref(), next, to).await.unwrap();
-                assert!((next..=to).contains(&through), "{question:?}");
+                assert!((next..=to).contains(&through), "{request:?}");
                 next = through + 1;
                 count += matches;
             }
@@ -34,7 +38,7 @@ async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)
             let log = process.log.lock().unwrap();
             let within = log.operations.iter().filter(|it| (from..=to).contains(&it.index));
             let expected = within.filter(|it| is_match(it.subject())).count();
-            assert_eq!(count, expected as u64, "{question:?}, {filter:?}");
+            assert_eq!(count, expected as u64, "{request:?}, {filter:?}");
         }
     }
 }
@@ -43,11 +47,11 @@ async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)
 fn counts_read_the_log_only_in_gaps() {
     let directory = tempfile::tempdir().unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut log = History::default();
+    let mut log = MockLogState::default();
     for subject in subjects(4_000, random) {
         append(&mut log.operations, &subject, random);
     }
-    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         // The whole log is a gap at first.
         check_counts(process, [(1, 4_000); 4].into_iter(), random).await;
         process.commit(&subjects(500, random), random);
@@ -58,9 +62,9 @@ fn counts_read_the_log_only_in_gaps() {
 
         process.drop_through(100);
         let reader = process.reader();
-        let hot = Filter::new(&["hot".into()], &[]).unwrap();
+        let hot = SubjectFilter::new(&["hot".into()], &[]).unwrap();
         let counted = reader.count_subjects(hot.as_ref(), OperationIndex(100), OperationIndex(200));
-        assert!(matches!(counted.await, Err(ReadError::Dropped { first, .. }) if first.0 == 101));
+        assert!(matches!(counted.await, Err(LogReadError::Dropped { first, .. }) if first.0 == 101));
         check_counts(process, [(101, 4_500); 4].into_iter(), random).await;
     });
 }
@@ -69,7 +73,7 @@ fn counts_read_the_log_only_in_gaps() {
 fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let mut log = History::default();
+    let mut log = MockLogState::default();
     // The first two are from before feature level 3.
     for time in [0, 0, 10, 20, 20, 20, 30, 40] {
         append(&mut log.operations, "a", random);
@@ -77,7 +81,7 @@ fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
         attributes.as_mut().unwrap().time = UnixMicros(time);
         attributes.take_if(|_| time == 0);
     }
-    live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
+    run_process(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         let reader = process.reader();
         for (dropped, time, to, expected) in [
             (0, 0, 8, Ok(1)),
@@ -96,7 +100,7 @@ fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
             process.drop_through(dropped);
             let found = match reader.first_since(UnixMicros(time), OperationIndex(to)).await {
                 Ok(index) => Ok(index.0),
-                Err(ReadError::Dropped { first, .. }) => Err(first.0),
+                Err(LogReadError::Dropped { first, .. }) => Err(first.0),
                 Err(other) => panic!("{other}"),
             };
             assert_eq!(found, expected, "time {time} up to {to}, with {dropped} dropped");
@@ -105,7 +109,7 @@ fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
         process.drop_through(0);
         process.log.lock().unwrap().dropped = 6;
         let found = reader.first_since(UnixMicros(25), OperationIndex(8)).await;
-        assert!(matches!(found, Err(ReadError::Dropped { first, .. }) if first.0 == 7));
+        assert!(matches!(found, Err(LogReadError::Dropped { first, .. }) if first.0 == 7));
         let found = reader.first_since(UnixMicros(35), OperationIndex(8)).await;
         assert_eq!(found.unwrap().0, 8);
     });

@@ -9,7 +9,7 @@ use raftlog_replicate_log::ChunkRange;
 use raftlog_storage::{Disk, DiskError, FileInfo, FileName, Op, OpenError, Outcome};
 
 use super::damaged::file_of;
-use crate::log::durable_state::DurableState;
+use crate::log::durable_state::ReplicatorDurableState;
 
 /// A chunk on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,17 +22,17 @@ pub struct StoredChunk {
 
 /// Chunks without gaps or overlaps, the oldest first.
 #[derive(Debug, Default)]
-pub(in crate::log) struct Row {
+pub(in crate::log) struct ChunkCatalog {
     chunks: VecDeque<StoredChunk>,
     bytes: u64,
 }
 
-impl Row {
+impl ChunkCatalog {
     /// Compares the files with the state, and removes those that a crash has left over.
     pub(super) fn open(
         disk: &mut dyn Disk,
         owner: MemberId,
-        state: &DurableState,
+        state: &ReplicatorDurableState,
     ) -> Result<Self, OpenError> {
         let sealed = state.before_segments().index;
         let mut row = Self::default();
@@ -109,7 +109,7 @@ impl Row {
         start..end
     }
 
-    /// The chunks with these operations; none unless the row has them all.
+    /// The chunks with these operations; none unless the catalog has them all.
     pub(super) fn covering(&self, range: ChunkRange) -> Vec<ChunkRange> {
         if self.find(range.first).is_none() || self.find(range.last).is_none() {
             return Vec::new();
@@ -164,7 +164,7 @@ impl Row {
     }
 
     /// The chunks after this operation, and then the others.
-    pub(super) fn in_turn_after(&self, index: OperationIndex) -> impl Iterator<Item = ChunkRange> {
+    pub(super) fn round_robin_after(&self, index: OperationIndex) -> impl Iterator<Item = ChunkRange> {
         let at = self.chunks.partition_point(|chunk| chunk.range.last <= index);
         self.chunks
             .range(at..)

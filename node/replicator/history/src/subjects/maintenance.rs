@@ -12,18 +12,18 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::files::{self, IndexFile, NotWritten};
-use super::format::Coverage;
-use super::parts::Part;
-use super::table::{Limits, Table};
-use super::{Shared, Stopping, blocking};
-use crate::committed::ReadError;
+use super::files::{self, IndexFileWriteError, SubjectIndexFile};
+use super::format::IndexFileCoverage;
+use super::parts::SubjectIndexPart;
+use super::table::{MemtableLimits, SubjectMemtable};
+use super::{IndexShutdownError, SubjectIndexInner, blocking};
+use crate::committed::LogReadError;
 
 /// Operations are read from the log in pieces of this size.
 const FETCH_BYTES: usize = 1 << 20;
 /// Gaps are not filled while this many tables wait to be written.
 const UNWRITTEN_TO_FILL_MAX: usize = 2;
-/// While this many wait, a further table of new operations is given up, and leaves a gap.
+/// While this many tables wait, a further table of new operations is discarded, and leaves a gap.
 const UNWRITTEN_MAX: usize = 3;
 /// Time until the next attempt to read the log, if too many others read it.
 const BUSY_DELAY: Duration = Duration::from_millis(10);
@@ -41,24 +41,24 @@ const GROWTH: u8 = 2;
 /// Filling a gap of this many operations takes long enough to be worth a log line.
 const LARGE_GAP: u64 = 1_000_000;
 
-impl Shared {
+impl SubjectIndexInner {
     /// Runs until the process stops. `last` is the last operation that was in the log at its start.
-    pub(super) async fn keep_up(self: Arc<Self>, last: OperationIndex) {
+    pub(super) async fn maintain(self: Arc<Self>, last: OperationIndex) {
         let run = async {
             self.load().await?;
-            tokio::try_join!(self.follow(last), self.fill(), self.write(), self.merge())
+            tokio::try_join!(self.follow(last), self.fill_gaps(), self.write(), self.merge())
         };
         self.stopping.run_until_cancelled(run).await;
     }
 
     /// Waits until the index is needed, and takes over the files that describe this log.
-    async fn load(&self) -> Result<(), Stopping> {
+    async fn load(&self) -> Result<(), IndexShutdownError> {
         let directory = self.directory.clone();
         let opened = blocking(move || {
             // Without the list, everything is a gap.
             let paths = files::list(&directory).unwrap_or_default().into_iter();
             paths
-                .map(|path| (IndexFile::open(&path), path))
+                .map(|path| (SubjectIndexFile::open(&path), path))
                 .collect::<Vec<_>>()
         });
         let opened = opened.await?;
@@ -85,7 +85,7 @@ impl Shared {
         });
         let mut described_from = self.parts().head.first;
         for file in found {
-            let Coverage { first, last } = file.reader.coverage();
+            let IndexFileCoverage { first, last } = file.reader.coverage();
             // The log is written later than the index, so a crash can leave a file ahead of it.
             if last.index >= described_from {
                 files::remove(&file.path);
@@ -94,7 +94,7 @@ impl Shared {
             let in_log = match self.log.look_up(last.index).await {
                 Ok(operation) => operation.as_ref().map(LogOperation::position),
                 // The file could not be built again, and the reads of all other chunks need it.
-                Err(ReadError::Damaged(_)) => Some(last),
+                Err(LogReadError::Damaged(_)) => Some(last),
                 Err(_) => self
                     .fetch(last.index, last.index)
                     .await?
@@ -104,7 +104,7 @@ impl Shared {
             match in_log {
                 Some(position) if position == last => {
                     described_from = first;
-                    self.parts_mut().insert(Part::File(Arc::new(file)));
+                    self.parts_mut().insert(SubjectIndexPart::File(Arc::new(file)));
                 }
                 Some(_) => self.discard(&file.path, &"it belongs to another history"),
                 None => files::remove(&file.path),
@@ -115,14 +115,14 @@ impl Shared {
     }
 
     /// Adds operations to the head as they are committed. Those after `known` have passed the driver, which has looked for subjects.
-    async fn follow(&self, known: OperationIndex) -> Result<Infallible, Stopping> {
+    async fn follow(&self, known: OperationIndex) -> Result<Infallible, IndexShutdownError> {
         let mut commits = self.log.commit();
         loop {
             let last = self.parts().head.last.index;
             let commit = *commits
                 .wait_for(|commit| *commit > last)
                 .await
-                .map_err(|_| Stopping)?;
+                .map_err(|_| IndexShutdownError)?;
             let first_subject = self.log.first_subject().borrow().unwrap_or(commit);
             let from = if last >= known {
                 first_subject.clamp(last + 1, commit)
@@ -133,7 +133,7 @@ impl Shared {
             // This is checked after the fetch, because a snapshot may have replaced the log, and its operations never pass the driver.
             let dropped = *self.log.dropped().borrow();
             if dropped.index > last {
-                self.parts_mut().head = Table::after(dropped);
+                self.parts_mut().head = SubjectMemtable::after(dropped);
                 self.subscriptions.missed(dropped.index);
                 self.announce();
             } else {
@@ -155,10 +155,10 @@ impl Shared {
         let has_first_subject = !had_subjects && parts.head.has_subjects();
         let is_full = parts.head.is_full(self.limits);
         if is_full {
-            let next = Table::after(parts.head.last);
+            let next = SubjectMemtable::after(parts.head.last);
             let full = std::mem::replace(&mut parts.head, next);
             if parts.unwritten() < UNWRITTEN_MAX {
-                parts.insert(Part::Table(Arc::new(full)));
+                parts.insert(SubjectIndexPart::Table(Arc::new(full)));
             }
         }
         drop(parts);
@@ -168,7 +168,7 @@ impl Shared {
     }
 
     /// Fills gaps from the log, in pieces from the end: most conditions need only the latest operations.
-    async fn fill(&self) -> Result<Infallible, Stopping> {
+    async fn fill_gaps(&self) -> Result<Infallible, IndexShutdownError> {
         let mut changes = self.loaded.subscribe();
         let mut is_reported = false;
         let mut piece = FIRST_PIECE;
@@ -200,7 +200,7 @@ impl Shared {
             };
             if let Some(table) = self.table_from(from, last).await? {
                 piece = next_piece(piece, &table, self.limits);
-                self.parts_mut().insert(Part::Table(Arc::new(table)));
+                self.parts_mut().insert(SubjectIndexPart::Table(Arc::new(table)));
             }
             self.announce();
         }
@@ -211,8 +211,8 @@ impl Shared {
         &self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Option<Table>, Stopping> {
-        let mut table = Table::after(OperationPosition {
+    ) -> Result<Option<SubjectMemtable>, IndexShutdownError> {
+        let mut table = SubjectMemtable::after(OperationPosition {
             index: first - 1,
             ..OperationPosition::default()
         });
@@ -231,7 +231,7 @@ impl Shared {
     }
 
     /// Replaces tables by files.
-    async fn write(self: &Arc<Self>) -> Result<Infallible, Stopping> {
+    async fn write(self: &Arc<Self>) -> Result<Infallible, IndexShutdownError> {
         let mut changes = self.loaded.subscribe();
         let mut is_failing = false;
         loop {
@@ -239,14 +239,14 @@ impl Shared {
                 changed(&mut changes).await?;
                 continue;
             };
-            let old = vec![Part::Table(Arc::clone(&table))];
-            let write = move |shared: &Self| IndexFile::of_table(&shared.directory, &table);
+            let old = vec![SubjectIndexPart::Table(Arc::clone(&table))];
+            let write = move |shared: &Self| SubjectIndexFile::of_table(&shared.directory, &table);
             self.replace(old, write, &mut is_failing).await?;
         }
     }
 
     /// Merges files, and removes those of dropped operations.
-    async fn merge(self: &Arc<Self>) -> Result<Infallible, Stopping> {
+    async fn merge(self: &Arc<Self>) -> Result<Infallible, IndexShutdownError> {
         let mut changes = self.loaded.subscribe();
         let mut drops = self.log.dropped();
         let mut is_failing = false;
@@ -264,10 +264,11 @@ impl Shared {
                 }
                 continue;
             };
-            let old: Vec<_> = files.iter().cloned().map(Part::File).collect();
+            let old: Vec<_> = files.iter().cloned().map(SubjectIndexPart::File).collect();
             let first = old[0].first().max(dropped + 1);
-            let write =
-                move |shared: &Self| IndexFile::merged(&shared.directory, &files, first, &shared.stopping);
+            let write = move |shared: &Self| {
+                SubjectIndexFile::merged(&shared.directory, &files, first, &shared.stopping)
+            };
             self.replace(old, write, &mut is_failing).await?;
         }
     }
@@ -275,17 +276,17 @@ impl Shared {
     /// Writes a file in place of parts. After a failure, it waits before it returns.
     async fn replace(
         self: &Arc<Self>,
-        old: Vec<Part>,
-        write: impl FnOnce(&Self) -> Result<IndexFile, NotWritten> + Send + 'static,
+        old: Vec<SubjectIndexPart>,
+        write: impl FnOnce(&Self) -> Result<SubjectIndexFile, IndexFileWriteError> + Send + 'static,
         is_failing: &mut bool,
-    ) -> Result<(), Stopping> {
+    ) -> Result<(), IndexShutdownError> {
         let shared = Arc::clone(self);
         let written = blocking(move || write(&shared).map(|file| shared.exchange(&old, Some(file))));
         match written.await? {
             Ok(()) => *is_failing = false,
-            Err(NotWritten::Stopping) => return Err(Stopping),
-            Err(NotWritten::Input(file, why)) => self.damaged(&file, &why),
-            Err(NotWritten::Output(error)) => {
+            Err(IndexFileWriteError::Stopping) => return Err(IndexShutdownError),
+            Err(IndexFileWriteError::Input(file, why)) => self.remove_damaged(&file, &why),
+            Err(IndexFileWriteError::Output(error)) => {
                 self.metrics.write_failures.inc();
                 if !*is_failing {
                     *is_failing = true;
@@ -304,8 +305,8 @@ impl Shared {
     }
 
     /// Puts a file in place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
-    fn exchange(&self, old: &[Part], new: Option<IndexFile>) {
-        let new = new.map(|file| Part::File(Arc::new(file)));
+    fn exchange(&self, old: &[SubjectIndexPart], new: Option<SubjectIndexFile>) {
+        let new = new.map(|file| SubjectIndexPart::File(Arc::new(file)));
         let mut parts = self.parts_mut();
         let left_over = if parts.remove(old) {
             if let Some(file) = new {
@@ -317,7 +318,7 @@ impl Shared {
         };
         drop(parts);
         for part in left_over {
-            if let Part::File(file) = part {
+            if let SubjectIndexPart::File(file) = part {
                 files::remove(&file.path);
             }
         }
@@ -329,30 +330,30 @@ impl Shared {
         &self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Result<Vec<LogOperation>, Stopping> {
+    ) -> Result<Vec<LogOperation>, IndexShutdownError> {
         loop {
             match self.log.fetch(first, last, FETCH_BYTES).await {
                 Ok(operations) => return Ok(operations),
-                Err(ReadError::Busy(_)) => sleep(BUSY_DELAY).await,
-                Err(ReadError::Damaged(_)) => sleep(DAMAGED_DELAY).await,
-                Err(ReadError::Dropped { .. }) => {
+                Err(LogReadError::Busy(_)) => sleep(BUSY_DELAY).await,
+                Err(LogReadError::Damaged(_)) => sleep(DAMAGED_DELAY).await,
+                Err(LogReadError::Dropped { .. }) => {
                     let mut dropped = self.log.dropped();
                     dropped
                         .wait_for(|last| last.index >= first)
                         .await
-                        .map_err(|_| Stopping)?;
+                        .map_err(|_| IndexShutdownError)?;
                     return Ok(Vec::new());
                 }
-                Err(_) => return Err(Stopping),
+                Err(_) => return Err(IndexShutdownError),
             }
         }
     }
 }
 
 /// The number of operations that should fill most of a table, after a `piece` has given this one.
-fn next_piece(piece: u64, table: &Table, limits: Limits) -> u64 {
+fn next_piece(piece: u64, table: &SubjectMemtable, limits: MemtableLimits) -> u64 {
     let operations = table.last.index - table.first + 1;
-    let room_to_grow = Limits {
+    let room_to_grow = MemtableLimits {
         bytes: limits.bytes / usize::from(GROWTH),
         log_bytes: limits.log_bytes / u64::from(GROWTH),
     };
@@ -365,6 +366,6 @@ fn next_piece(piece: u64, table: &Table, limits: Limits) -> u64 {
     }
 }
 
-async fn changed<T>(changes: &mut watch::Receiver<T>) -> Result<(), Stopping> {
-    changes.changed().await.map_err(|_| Stopping)
+async fn changed<T>(changes: &mut watch::Receiver<T>) -> Result<(), IndexShutdownError> {
+    changes.changed().await.map_err(|_| IndexShutdownError)
 }
