@@ -1,6 +1,6 @@
 //! Asks the user before a command does something that cannot be undone.
 
-use raftlog_server::confirm::{Confirmation, confirm};
+use raftlog_server::confirm::{UserConfirmation, confirm};
 
 use crate::{failure::CliError, output::OutputFormat};
 
@@ -18,9 +18,9 @@ pub(crate) fn prompt(
     }
     explain()?;
     match confirm() {
-        Ok(Confirmation::Yes) => Ok(()),
-        Ok(Confirmation::No) => Err(failed("the answer was not 'yes'")),
-        Ok(Confirmation::NoTerminal) => Err(failed("give --yes to confirm the loss")),
+        Ok(UserConfirmation::Yes) => Ok(()),
+        Ok(UserConfirmation::No) => Err(failed("the answer was not 'yes'")),
+        Ok(UserConfirmation::NoTerminal) => Err(failed("give --yes to confirm the loss")),
         Err(error) => Err(failed(&format!(
             "cannot ask on the terminal: {error}; give --yes to confirm"
         ))),

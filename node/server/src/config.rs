@@ -18,7 +18,7 @@ use raftlog_tls::secrets::redacted_value;
 use raftlog_tls::{TlsFiles, TlsModes};
 use raftlog_trace::OtlpEndpoint;
 
-use crate::flags::{Flags, REPLICATOR, REPLICATOR_PORT};
+use crate::flags::{DEFAULT_REPLICATOR_URL, NodeFlags, REPLICATOR_PORT};
 use raftlog_core::SnapshotPolicy;
 
 /// Lowest minimum election timeout: below it, scheduling delays alone would cause elections.
@@ -32,7 +32,7 @@ const PEERS_MAX: usize = 9;
 
 /// The configuration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Config {
+pub(crate) struct NodeServerConfig {
     pub(crate) node: NodeNumber,
     pub(crate) listen: SocketAddr,
     /// `None` if one port serves clients and peers.
@@ -70,7 +70,7 @@ pub(crate) struct Config {
     pub(crate) access: Option<PathBuf>,
 }
 
-impl Config {
+impl NodeServerConfig {
     /// `HOST:PORT` at which clients reach the replicator, which serves them on `port`; empty if the port is not known. A replicator that
     /// this node reaches by a unix socket or on loopback has the host of the node.
     pub(crate) fn replicator_address(&self, port: u16) -> String {
@@ -83,7 +83,7 @@ impl Config {
     }
 
     /// Checks the flags; the error is one line that says how to correct them.
-    pub(crate) fn from_flags(flags: Flags, hostname: &str) -> anyhow::Result<Self> {
+    pub(crate) fn from_flags(flags: NodeFlags, hostname: &str) -> anyhow::Result<Self> {
         let node = match (flags.id, flags.id_from_hostname) {
             (Some(node), _) => node,
             (None, true) => hostname::node_number(hostname)?,
@@ -145,7 +145,7 @@ impl Config {
             client_address,
             is_advertised: flags.advertise.is_some(),
             peers,
-            replicator: if flags.replicator == REPLICATOR {
+            replicator: if flags.replicator == DEFAULT_REPLICATOR_URL {
                 format!("http://{}", SocketAddr::new(address::loopback(), REPLICATOR_PORT))
             } else {
                 flags.replicator
@@ -201,7 +201,7 @@ pub(crate) fn is_address(address: &str) -> bool {
 
 /// The values of a flag that may be repeated, without empty ones. If a value contains a user or password, the error does not quote any
 /// value, and gives only the `advice`.
-fn entries<'a>(flag: &str, given: &'a [String], advice: &str) -> anyhow::Result<Vec<&'a str>> {
+fn flag_values<'a>(flag: &str, given: &'a [String], advice: &str) -> anyhow::Result<Vec<&'a str>> {
     // A password that contains a comma is split over several entries, so no entry may be quoted.
     if given.iter().any(|entry| entry.contains('@')) {
         bail!("{flag} has a user or password: {advice}");
@@ -216,13 +216,13 @@ fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> a
             .parse()
             .map_err(|why| anyhow!("{flag} '{}' {why}", redacted_value(entry)))
     };
-    let entries = entries(flag, given, "leave them out")?;
+    let entries = flag_values(flag, given, "leave them out")?;
     entries.into_iter().map(parse).collect()
 }
 
 fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>> {
     let mut peers = BTreeMap::new();
-    for entry in entries("--peer", given, "give N=HOST:PORT, for example 1=node1:5001")? {
+    for entry in flag_values("--peer", given, "give N=HOST:PORT, for example 1=node1:5001")? {
         let (node, address) = entry.split_once('=').ok_or_else(|| {
             anyhow!(
                 "--peer '{}' is not N=HOST:PORT, for example 1=node1:5001",
@@ -386,10 +386,10 @@ mod tests {
 
     use super::*;
 
-    fn config(flags: &str) -> Result<Config, String> {
+    fn config(flags: &str) -> Result<NodeServerConfig, String> {
         let arguments = std::iter::once("raft-node").chain(flags.split_whitespace());
-        let flags = Flags::try_parse_from(arguments).map_err(|error| error.to_string())?;
-        Config::from_flags(flags, "demo-2").map_err(|error| error.to_string())
+        let flags = NodeFlags::try_parse_from(arguments).map_err(|error| error.to_string())?;
+        NodeServerConfig::from_flags(flags, "demo-2").map_err(|error| error.to_string())
     }
 
     #[test]

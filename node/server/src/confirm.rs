@@ -2,9 +2,9 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
-/// The answer to a request for confirmation.
+/// The response to a request for confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Confirmation {
+pub enum UserConfirmation {
     /// The user typed `yes`.
     Yes,
     /// The user typed anything else.
@@ -14,17 +14,17 @@ pub enum Confirmation {
 }
 
 /// Asks the user to type `yes`.
-pub fn confirm() -> io::Result<Confirmation> {
+pub fn confirm() -> io::Result<UserConfirmation> {
     if !io::stdin().is_terminal() {
-        return Ok(Confirmation::NoTerminal);
+        return Ok(UserConfirmation::NoTerminal);
     }
     eprint!("Type 'yes' to do it: ");
     io::stderr().flush()?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(if answer.trim() == "yes" {
-        Confirmation::Yes
+    let mut response = String::new();
+    io::stdin().lock().read_line(&mut response)?;
+    Ok(if response.trim() == "yes" {
+        UserConfirmation::Yes
     } else {
-        Confirmation::No
+        UserConfirmation::No
     })
 }

@@ -13,14 +13,14 @@ use raftlog_tls::{TlsMode, TlsVersion};
 use raftlog_trace::OtlpEndpoint;
 
 /// The default of `--replicator`.
-pub(crate) const REPLICATOR: &str = "http://127.0.0.1:6001";
-/// The port in it.
+pub(crate) const DEFAULT_REPLICATOR_URL: &str = "http://127.0.0.1:6001";
+/// The port in [`DEFAULT_REPLICATOR_URL`].
 pub(crate) const REPLICATOR_PORT: u16 = 6001;
 
 /// One Raft server: replicates operations to its peers and passes committed operations to its replicator.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-node", version = raftlog_version::WITH_COMMIT)]
-pub(crate) struct Flags {
+pub(crate) struct NodeFlags {
     /// This node's number: 1, 2, 3, ...
     #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
           conflicts_with = "id_from_hostname")]
@@ -57,7 +57,7 @@ pub(crate) struct Flags {
         long,
         env = "RAFT_REPLICATOR",
         value_name = "URL",
-        default_value = REPLICATOR,
+        default_value = DEFAULT_REPLICATOR_URL,
         help = "This node's replicator: http://HOST:PORT, https://HOST:PORT or unix:///PATH"
     )]
     pub(crate) replicator: String,
@@ -96,7 +96,7 @@ pub(crate) struct Flags {
 
     /// Take a snapshot earlier if the entries reach this size, such as 256MiB. The log is full at three times this size, and accepts
     /// no operations until the replicator has executed more [default: a 16th of the volume, at most 1GiB]
-    #[arg(long, env = "RAFT_SNAPSHOT_EVERY_BYTES", value_name = "BYTES", value_parser = bytes)]
+    #[arg(long, env = "RAFT_SNAPSHOT_EVERY_BYTES", value_name = "BYTES", value_parser = parse_snapshot_bytes)]
     pub(crate) snapshot_every_bytes: Option<u64>,
 
     /// Keep every entry on disk, and give new members the whole history instead of a snapshot. Set it on all nodes and replicators. The
@@ -217,20 +217,20 @@ pub(crate) struct Flags {
     pub(crate) access: Option<PathBuf>,
 
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<NodeSubcommand>,
 }
 
 /// The subcommands.
 #[derive(Debug, Clone, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum NodeSubcommand {
     /// Last resort after the permanent loss of a majority: form a new cluster of this node alone, with the data in its directory
-    Recover(RecoverFlags),
+    Recover(NodeRecoverArgs),
 }
 
 /// The flags of `recover`.
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
-pub(crate) struct RecoverFlags {
+pub(crate) struct NodeRecoverArgs {
     /// Data directory of the node, which must be stopped
     #[arg(long, env = "RAFT_DATA_DIR", value_name = "DIRECTORY")]
     pub(crate) data_dir: PathBuf,
@@ -268,7 +268,7 @@ pub(crate) struct RecoverFlags {
 const SNAPSHOT_EVERY_BYTES_MIN: u64 = 4 << 20;
 
 /// Parses the value of `--snapshot-every-bytes`.
-fn bytes(text: &str) -> anyhow::Result<u64> {
+fn parse_snapshot_bytes(text: &str) -> anyhow::Result<u64> {
     let bytes = quantity::bytes(text)?;
     if bytes < SNAPSHOT_EVERY_BYTES_MIN {
         bail!("give at least 4MiB");

@@ -1,5 +1,5 @@
 //! Decodes messages into inputs of the [`raftlog_core`] as the services do, for fuzz targets and benchmarks outside of this crate. A
-//! function returns `None` if the services would refuse the message.
+//! function returns `None` if the services would reject the message.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,10 +12,10 @@ use raftlog_raft::membership::Member;
 use raftlog_time::UnixMicros;
 
 use crate::grpc::operation;
-use crate::grpc::submit::append::checks::{self, Sender};
-use crate::grpc::submit::stream::Requests;
-use crate::grpc::submit::stream::runs::Reorder;
-use crate::handle::StreamResults;
+use crate::grpc::submit::append::checks::{self, SubmissionValidator};
+use crate::grpc::submit::stream::SubmitStreamParser;
+use crate::grpc::submit::stream::runs::ResultReorderBuffer;
+use crate::handle::SubmitStreamResults;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
@@ -25,7 +25,7 @@ use raftlog_core::{
 
 /// The kinds of messages between members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerMessage {
+pub enum PeerMessageKind {
     /// `RequestVoteRequest`.
     RequestVote,
     /// `RequestVoteResponse`.
@@ -49,47 +49,47 @@ pub enum PeerMessage {
 }
 
 /// A message from the member `from` to the member `to`.
-pub fn peer_message(kind: PeerMessage, from: MemberId, to: MemberId, bytes: Bytes) -> Option<Input> {
+pub fn peer_message(kind: PeerMessageKind, from: MemberId, to: MemberId, bytes: Bytes) -> Option<Input> {
     let message = match kind {
-        PeerMessage::RequestVote => {
+        PeerMessageKind::RequestVote => {
             let request = v1::RequestVoteRequest::decode(bytes).ok()?;
             wire::request_vote_from_wire(from, to, &request).ok()?
         }
-        PeerMessage::Vote => {
+        PeerMessageKind::Vote => {
             let response = v1::RequestVoteResponse::decode(bytes).ok()?;
             wire::vote_from_wire(from, to, &response).ok()?
         }
-        PeerMessage::AppendEntries => {
+        PeerMessageKind::AppendEntries => {
             let request = v1::AppendEntriesRequest::decode(bytes).ok()?;
             wire::append_entries_from_wire(from, to, request).ok()?
         }
-        PeerMessage::AppendEntriesResponse => {
+        PeerMessageKind::AppendEntriesResponse => {
             let response = v1::AppendEntriesResponse::decode(bytes).ok()?;
             wire::append_response_from_wire(from, to, response).ok()?
         }
-        PeerMessage::TimeoutNow => {
+        PeerMessageKind::TimeoutNow => {
             let request = v1::TimeoutNowRequest::decode(bytes).ok()?;
             wire::timeout_now_from_wire(from, to, &request).ok()?
         }
-        PeerMessage::CompareHash => {
+        PeerMessageKind::CompareHash => {
             let request = v1::CompareHashRequest::decode(bytes).ok()?;
             wire::compare_hash_from_wire(from, to, &request).ok()?
         }
-        PeerMessage::Compared => {
+        PeerMessageKind::Compared => {
             let response = v1::CompareHashResponse::decode(bytes).ok()?;
             wire::compared_from_wire(from, to, &response).ok()?
         }
-        PeerMessage::InstallSnapshot => {
+        PeerMessageKind::InstallSnapshot => {
             let request = v1::InstallSnapshotRequest::decode(bytes).ok()?;
             let message = wire::install_snapshot_from_wire(from, to, request).ok()?;
             return Some(Input::InstallSnapshot(message));
         }
-        PeerMessage::InstallSnapshotResponse => {
+        PeerMessageKind::InstallSnapshotResponse => {
             let response = v1::InstallSnapshotResponse::decode(bytes).ok()?;
             let message = wire::snapshot_response_from_wire(from, to, response).ok()?;
             return Some(Input::InstallSnapshotResponse(message));
         }
-        PeerMessage::AnnounceAddresses => {
+        PeerMessageKind::AnnounceAddresses => {
             let request = v1::AnnounceAddressesRequest::decode(bytes).ok()?;
             let announced = wire::addresses_from_wire(request).ok()?;
             return Some(Input::AddressesChanged {
@@ -110,7 +110,7 @@ pub fn append_entries_bytes(
     level: FeatureLevel,
     append: AppendEntries,
 ) -> Vec<u8> {
-    let envelope = wire::Envelope {
+    let envelope = wire::RaftMessageEnvelope {
         cluster,
         from,
         to,
@@ -118,7 +118,7 @@ pub fn append_entries_bytes(
         level,
         wall_clock: None,
     };
-    wire::append_entries_to_wire(envelope, append, &mut wire::Packer::default()).encode_to_vec()
+    wire::append_entries_to_wire(envelope, append, &mut wire::CachingEntryEncoder::default()).encode_to_vec()
 }
 
 /// An `AppendEntriesRequest` to the member `own`, which belongs to no cluster yet.
@@ -161,7 +161,7 @@ pub fn operation(bytes: Bytes) -> Option<Operation> {
 pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Request> {
     let request = v1::AppendRequest::decode(bytes).ok()?;
     checks::request(&request).ok()?;
-    let mut sender = Sender::new(&request, None);
+    let mut sender = SubmissionValidator::new(&request, None);
     let valid = request
         .submissions
         .into_iter()
@@ -196,18 +196,18 @@ pub fn peer_report(bytes: Bytes) -> Option<PeerReport> {
 
 /// The requests and responses of a `SubmitStream`, without the core between them.
 #[derive(Debug)]
-pub struct Stream {
-    requests: Requests,
-    reorder: Reorder,
+pub struct FuzzSubmitStream {
+    requests: SubmitStreamParser,
+    reorder: ResultReorderBuffer,
 }
 
-impl Stream {
+impl FuzzSubmitStream {
     /// Starts with the first `SubmitStreamRequest`.
     pub fn begin(bytes: Bytes) -> Option<(Self, Vec<(u64, Operation)>)> {
         let mut first = v1::SubmitStreamRequest::decode(bytes).ok()?;
         let mut stream = Self {
-            requests: Requests::begin(first.header.take()).ok()?,
-            reorder: Reorder::default(),
+            requests: SubmitStreamParser::begin(first.header.take()).ok()?,
+            reorder: ResultReorderBuffer::default(),
         };
         let taken = stream.take(first);
         Some((stream, taken))
@@ -235,7 +235,7 @@ impl Stream {
             time: UnixMicros(0),
         });
         let results = [result].into();
-        self.reorder.take(StreamResults { position, results });
+        self.reorder.insert(SubmitStreamResults { position, results });
         let runs = self.reorder.take_ready().runs.into_iter();
         runs.map(|run| (run.first_index, run.count)).collect()
     }

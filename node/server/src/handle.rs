@@ -14,9 +14,9 @@ use raftlog_trace::TraceContext;
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::driver::leader_commit::LeaderCommit;
-use crate::grpc::limits::{OVERHEAD_BYTES, Reservation};
-use crate::telemetry::timings::Timings;
+use crate::driver::leader_commit::SharedCommitIndex;
+use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
+use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
     ChangeRefusal, Committed, CommittedTable, Input, MembershipChange, Output, Query, QueryRefusal,
     QueryResult, Refusal, Request, RequestId, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd,
@@ -30,67 +30,67 @@ pub(crate) const COMMANDS_MAX: usize = 4_096;
 pub(crate) const PLACEHOLDER_ID: RequestId = 0;
 
 /// The sending end of a stream of responses to a leader. It is weak: the stream itself keeps the channel open.
-pub(crate) type ResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
+pub(crate) type RaftResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
 
-/// The answers to the proposals of a request, in their order.
-pub(crate) type Answers = SmallVec<[Result<Committed, Refusal>; 1]>;
+/// The responses to the proposals of a request, in their order.
+pub(crate) type ProposalResults = SmallVec<[Result<Committed, Refusal>; 1]>;
 
 /// The results of consecutive operations of a stream.
 #[derive(Debug)]
-pub(crate) struct StreamResults {
+pub(crate) struct SubmitStreamResults {
     /// Position of the first operation in the stream, from 0.
     pub(crate) position: u64,
-    pub(crate) results: Answers,
+    pub(crate) results: ProposalResults,
 }
 
-/// The call or stream that waits for [`Answers`].
-pub(crate) enum Recipient {
-    Call(oneshot::Sender<Answers>),
+/// The call or stream that waits for [`ProposalResults`].
+pub(crate) enum ProposalResultSender {
+    Call(oneshot::Sender<ProposalResults>),
     Stream {
         position: u64,
         /// Must have space for the results of all commands in progress.
-        answers: mpsc::Sender<StreamResults>,
+        reply_to: mpsc::Sender<SubmitStreamResults>,
     },
 }
 
-/// A client's request on its way to the log. Only a [`Permit`](crate::grpc::submit::Permit) makes one.
-pub(crate) struct Submit {
+/// A client's request on its way to the log. Only an [`AppendPermit`](crate::grpc::submit::AppendPermit) makes one.
+pub(crate) struct SubmitCommand {
     /// The request has at least one proposal. The core task assigns their IDs.
     pub(crate) request: Request,
-    /// Kept until the answer, also if the caller gives up: the request may wait in the core.
-    pub(crate) reservation: Reservation,
-    pub(crate) recipient: Recipient,
+    /// Kept until the response, also if the caller cancels: the request may wait in the core.
+    pub(crate) reservation: MemoryReservation,
+    pub(crate) recipient: ProposalResultSender,
     pub(crate) trace: Option<Box<TraceContext>>,
 }
 
-/// A command to the core task. The result goes to `answer`.
-pub(crate) enum Command {
+/// A command to the core task. The result goes to `reply_to`.
+pub(crate) enum NodeCoreCommand {
     /// Passes an input to the node.
     Input(Input),
-    Submit(Submit),
-    /// A request that one output answers.
-    Ask {
+    Submit(SubmitCommand),
+    /// A request whose response is a single output.
+    Request {
         /// Builds the input from the ID that the core task assigns to the request.
         input: Box<dyn FnOnce(RequestId) -> Input + Send>,
-        answer: oneshot::Sender<Output>,
+        reply_to: oneshot::Sender<Output>,
     },
     RequestVote {
         message: Message,
-        answer: oneshot::Sender<v1::RequestVoteResponse>,
+        reply_to: oneshot::Sender<v1::RequestVoteResponse>,
     },
     CompareHash {
         message: Message,
-        answer: oneshot::Sender<v1::CompareHashResponse>,
+        reply_to: oneshot::Sender<v1::CompareHashResponse>,
     },
     /// A leader has opened an AppendEntries stream, which takes the responses to that member from now on.
     AppendStreamOpened {
         member: MemberId,
-        responses: ResponseSender<v1::AppendEntriesResponse>,
+        responses: RaftResponseSender<v1::AppendEntriesResponse>,
     },
     /// A leader has opened an InstallSnapshot stream, which takes the responses to that member from now on.
     SnapshotStreamOpened {
         member: MemberId,
-        responses: ResponseSender<v1::InstallSnapshotResponse>,
+        responses: RaftResponseSender<v1::InstallSnapshotResponse>,
     },
     /// A stream to the replicator is open, and the hello is sent.
     ReplicatorOpened(mpsc::Sender<Result<ToReplicator, StreamEnd>>),
@@ -100,12 +100,12 @@ pub(crate) enum Command {
         taken: oneshot::Sender<()>,
     },
     Status(oneshot::Sender<Arc<Status>>),
-    /// Asks for the committed table of consumers. The answer is `None` while the node belongs to no cluster.
-    Table(oneshot::Sender<Option<CommittedTable>>),
+    /// Asks for the committed table of consumers. The response is `None` while the node belongs to no cluster.
+    ConsumerTable(oneshot::Sender<Option<CommittedTable>>),
     LastSnapshotBefore(UnixMicros, oneshot::Sender<OperationIndex>),
 }
 
-impl Command {
+impl NodeCoreCommand {
     /// About the memory that a command would add to the log; `None` unless it submits something.
     pub(crate) fn submitted_bytes(&self) -> Option<usize> {
         match self {
@@ -117,34 +117,34 @@ impl Command {
 
 /// Sends commands to the core task and reads the status that it publishes. Clones share the queue.
 #[derive(Clone)]
-pub(crate) struct Handle {
-    commands: mpsc::Sender<Command>,
+pub(crate) struct NodeCoreHandle {
+    commands: mpsc::Sender<NodeCoreCommand>,
     published: watch::Receiver<Arc<Status>>,
-    leader_commit: LeaderCommit,
+    leader_commit: SharedCommitIndex,
     volume: VolumeMonitor,
-    timings: Timings,
+    timings: NodeLatencyStats,
 }
 
-impl Handle {
+impl NodeCoreHandle {
     pub(crate) fn new(
-        commands: mpsc::Sender<Command>,
+        commands: mpsc::Sender<NodeCoreCommand>,
         published: watch::Receiver<Arc<Status>>,
         volume: VolumeMonitor,
     ) -> Self {
         Self {
             commands,
             published,
-            leader_commit: LeaderCommit::default(),
+            leader_commit: SharedCommitIndex::default(),
             volume,
-            timings: Timings::default(),
+            timings: NodeLatencyStats::default(),
         }
     }
 
-    pub(crate) fn timings(&self) -> &Timings {
+    pub(crate) fn timings(&self) -> &NodeLatencyStats {
         &self.timings
     }
 
-    pub(crate) fn leader_commit(&self) -> &LeaderCommit {
+    pub(crate) fn leader_commit(&self) -> &SharedCommitIndex {
         &self.leader_commit
     }
 
@@ -165,55 +165,63 @@ impl Handle {
 
     /// The current status, or the last published status once the core has ended.
     pub(crate) async fn status(&self) -> Arc<Status> {
-        let (answer, status) = oneshot::channel();
-        self.command(Command::Status(answer)).await;
+        let (response, status) = oneshot::channel();
+        self.command(NodeCoreCommand::Status(response)).await;
         status.await.unwrap_or_else(|_| self.published())
     }
 
-    /// See [`raftlog_core::Node::last_snapshot_before`].
+    /// See [`raftlog_core::NodeCore::last_snapshot_before`].
     pub(crate) async fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
-        let (answer, index) = oneshot::channel();
-        self.command(Command::LastSnapshotBefore(time, answer)).await;
+        let (response, index) = oneshot::channel();
+        self.command(NodeCoreCommand::LastSnapshotBefore(time, response))
+            .await;
         index.await.unwrap_or_default()
     }
 
     /// Queues a command as soon as there is space. Once the core has ended, the command is dropped together with the sender of its
-    /// answer.
-    pub(crate) async fn command(&self, command: Command) {
+    /// response.
+    pub(crate) async fn command(&self, command: NodeCoreCommand) {
         let _ = self.commands.send(command).await;
     }
 
     /// Queues an input for the node as soon as there is space.
     pub(crate) async fn input(&self, input: Input) {
-        self.command(Command::Input(input)).await;
+        self.command(NodeCoreCommand::Input(input)).await;
     }
 
-    /// Queues a request, or refuses it at once if the queue is full.
-    pub(crate) fn try_submit(&self, submit: Submit) -> Result<(), Refusal> {
+    /// Queues a request, or rejects it at once if the queue is full.
+    pub(crate) fn try_submit(&self, submit: SubmitCommand) -> Result<(), Refusal> {
         self.commands
-            .try_send(Command::Submit(submit))
+            .try_send(NodeCoreCommand::Submit(submit))
             .map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => Refusal::Backpressure,
                 mpsc::error::TrySendError::Closed(_) => Refusal::NotAppended("the node is stopping"),
             })
     }
 
-    /// The output that answers an input; `None` once the core has ended.
-    pub(crate) async fn ask(
+    /// Sends an input, and returns the output that is its response; `None` once the core has ended.
+    pub(crate) async fn request(
         &self,
         input: impl FnOnce(RequestId) -> Input + Send + 'static,
     ) -> Option<Output> {
-        let (answer, output) = oneshot::channel();
+        let (response, output) = oneshot::channel();
         let input = Box::new(input);
-        self.command(Command::Ask { input, answer }).await;
+        self.command(NodeCoreCommand::Request {
+            input,
+            reply_to: response,
+        })
+        .await;
         output.await.ok()
     }
 
-    /// Queries the executor of this node's replicator; `None` once the core has ended. Refuses at once if the queue is full.
+    /// Queries the executor of this node's replicator; `None` once the core has ended. Rejects at once if the queue is full.
     pub(crate) async fn query(&self, query: Query) -> Option<Result<QueryResult, QueryRefusal>> {
-        let (answer, output) = oneshot::channel();
+        let (response, output) = oneshot::channel();
         let input = Box::new(move |id| Input::Query(Query { id, ..query }));
-        match self.commands.try_send(Command::Ask { input, answer }) {
+        match self.commands.try_send(NodeCoreCommand::Request {
+            input,
+            reply_to: response,
+        }) {
             Ok(()) => match output.await {
                 Ok(Output::QueryAnswered { result, .. }) => Some(result),
                 _ => None,
@@ -225,7 +233,7 @@ impl Handle {
 
     /// The commit index of this leader, which its replicator then learns at once. Returns `None` unless the node can confirm that it leads.
     pub(crate) async fn confirmed_commit_index(&self) -> Option<OperationIndex> {
-        match self.ask(|id| Input::AskCommitIndex { id }).await {
+        match self.request(|id| Input::AskCommitIndex { id }).await {
             Some(Output::CommitIndex { index, .. }) => index,
             _ => None,
         }
@@ -256,7 +264,7 @@ impl Handle {
         change: MembershipChange,
     ) -> Result<Configuration, ChangeRefusal> {
         match self
-            .ask(move |id| Input::ChangeMembership(MembershipChange { id, ..change }))
+            .request(move |id| Input::ChangeMembership(MembershipChange { id, ..change }))
             .await
         {
             Some(Output::MembershipChanged { result, .. }) => result,
@@ -264,9 +272,9 @@ impl Handle {
         }
     }
 
-    /// Takes a snapshot of everything that is executed when this is called. The request is refused if that takes longer than `within`.
+    /// Takes a snapshot of everything that is executed when this is called. The request is rejected if that takes longer than `within`.
     pub(crate) async fn take_snapshot(&self, within: Duration) -> Result<TakenSnapshot, SnapshotRefusal> {
-        match self.ask(move |id| Input::TakeSnapshot { id, within }).await {
+        match self.request(move |id| Input::TakeSnapshot { id, within }).await {
             Some(Output::SnapshotTaken { result, .. }) => result,
             _ => Err(SnapshotRefusal::Failed("the node stopped")),
         }
@@ -275,7 +283,7 @@ impl Handle {
     /// Reads a piece of a snapshot's data, from `offset` on; `None` if the snapshot no longer exists.
     pub(crate) async fn read_snapshot(&self, snapshot: SnapshotId, offset: u64) -> Option<Bytes> {
         match self
-            .ask(move |id| Input::ReadSnapshot { id, snapshot, offset })
+            .request(move |id| Input::ReadSnapshot { id, snapshot, offset })
             .await
         {
             Some(Output::SnapshotRead { data, .. }) => data,
@@ -285,14 +293,17 @@ impl Handle {
 
     /// Transfers leadership to `target`, or to a voter that the leader chooses.
     pub(crate) async fn transfer(&self, target: Option<NodeNumber>) -> Result<Transferred, TransferRefusal> {
-        match self.ask(move |id| Input::TransferLeadership { id, target }).await {
+        match self
+            .request(move |id| Input::TransferLeadership { id, target })
+            .await
+        {
             Some(Output::Transferred { result, .. }) => result,
             _ => Err(TransferRefusal::Failed("the node stopped".into())),
         }
     }
 
     /// Prepares the end of the process: a leader stores the leases of consumers, and then transfers leadership if it can.
-    pub(crate) async fn retire(&self) -> Result<Transferred, TransferRefusal> {
+    pub(crate) async fn prepare_shutdown(&self) -> Result<Transferred, TransferRefusal> {
         self.input(Input::Stopping).await;
         self.transfer(None).await
     }

@@ -21,21 +21,21 @@ use tonic::{Request, Status};
 use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::erasures::ErasureService;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::origin::Origin;
+use crate::grpc::origin::RequestOrigin;
 use crate::grpc::submit::append::fail;
-use crate::relay::Relay;
+use crate::relay::LogReadRelay;
 use crate::telemetry::probe::NodeProbe;
 
-pub(crate) struct HttpBackend {
+pub(crate) struct NodeHttpBackend {
     pub(crate) operations: OperationsService,
     pub(crate) consumers: Arc<ConsumerRouter>,
     pub(crate) erasures: ErasureService,
-    pub(crate) relay: Relay,
+    pub(crate) relay: LogReadRelay,
     pub(crate) probe: Arc<NodeProbe>,
 }
 
 #[tonic::async_trait]
-impl Backend for HttpBackend {
+impl Backend for NodeHttpBackend {
     async fn append(
         &self,
         client: Client<'_>,
@@ -110,47 +110,47 @@ impl Backend for HttpBackend {
 }
 
 #[tonic::async_trait]
-impl Replicator for Relay {
+impl Replicator for LogReadRelay {
     fn slot(
         &self,
         kind: streams::StreamSlotKind,
         address: Option<SocketAddr>,
         client: raftlog_net::budget::ClientFairnessKey,
     ) -> Result<Arc<StreamSlot>, Status> {
-        Relay::slot(self, kind, address, client)
+        LogReadRelay::slot(self, kind, address, client)
     }
 
     async fn read(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::ReadRequest,
     ) -> Result<Body, Status> {
-        self.stream("Read", sight, slot, request, None).await
+        self.stream("Read", visibility, slot, request, None).await
     }
 
     async fn watch(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::WatchRequest,
     ) -> Result<Body, Status> {
-        self.stream("Watch", sight, slot, request, None).await
+        self.stream("Watch", visibility, slot, request, None).await
     }
 
     async fn list_subjects(
         &self,
         slot: &Arc<StreamSlot>,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: &v1::ListSubjectsRequest,
     ) -> Result<Body, Status> {
-        self.stream("ListSubjects", sight, slot, request, None).await
+        self.stream("ListSubjects", visibility, slot, request, None).await
     }
 }
 
-impl HttpBackend {
-    fn origin(&self, client: Client<'_>, timeout: Duration) -> Result<Origin, Status> {
-        let mut origin = Origin::of(&request((), client), self.operations.core.published().member_id)?;
+impl NodeHttpBackend {
+    fn origin(&self, client: Client<'_>, timeout: Duration) -> Result<RequestOrigin, Status> {
+        let mut origin = RequestOrigin::of(&request((), client), self.operations.core.published().member_id)?;
         origin.from = client.address;
         origin.time = Some((Instant::now(), timeout));
         Ok(origin)
@@ -183,11 +183,11 @@ impl HttpBackend {
         {
             return Box::pin(self.submit_plain(client, data, wait_for, deadline)).await;
         }
-        service.metrics.refused(&status);
+        service.metrics.rejected(&status);
         Err(status)
     }
 
-    /// Submits an operation as every feature level can.
+    /// Submits an operation in the form that every feature level supports.
     async fn submit_plain(
         &self,
         client: Client<'_>,

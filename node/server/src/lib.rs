@@ -5,7 +5,7 @@
 //!
 //! - `flags` and `config` read and check the command line. `recover` is the subcommand of that name.
 //! - `run` starts all parts of a node and stops them gracefully, in the stages of `lifecycle`.
-//! - `copy` keeps a copy of a member's data from running.
+//! - `clone_guard` keeps a copy of a member's data from running.
 //! - `driver` has the task that owns the core.
 //! - `handle` is the bounded queue through which all other parts send commands to the core.
 //! - `grpc` serves clients and other members, `peers` sends to the other members, and `replicator` feeds this node's replicator.
@@ -14,9 +14,9 @@
 //! - `wire` converts between protobuf messages and the types of the core.
 //! - `telemetry` has log lines, metrics, readiness and `/status`.
 
+mod clone_guard;
 mod config;
 pub mod confirm;
-mod copy;
 mod driver;
 mod flags;
 #[cfg(feature = "fuzzing")]
@@ -49,8 +49,8 @@ use raftlog_telemetry::logging::{self, LoggingHandle};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use crate::config::Config;
-use crate::flags::{Command, Flags};
+use crate::config::NodeServerConfig;
+use crate::flags::{NodeFlags, NodeSubcommand};
 use crate::recover::RecoverError;
 
 /// Prefix of messages on stderr.
@@ -67,22 +67,22 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Like [`main`], for a binary that supports the given feature levels: for tests of two versions in one cluster.
 pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let flags = match Flags::try_parse_from(arguments) {
+    let flags = match NodeFlags::try_parse_from(arguments) {
         Ok(flags) => flags,
         Err(error) => return exit::rejected_flags(&command(), &error),
     };
-    if let Some(Command::Recover(flags)) = &flags.command {
+    if let Some(NodeSubcommand::Recover(flags)) = &flags.command {
         return match recover::recover(flags) {
             Ok(()) => ExitCode::SUCCESS,
             Err(RecoverError::Usage(why)) => exit::usage(PROGRAM, &why),
             Err(RecoverError::Failed(why)) => exit::failed(PROGRAM, &why),
         };
     }
-    let config = match Config::from_flags(flags, &hostname::hostname()) {
+    let config = match NodeServerConfig::from_flags(flags, &hostname::hostname()) {
         Ok(config) => config,
         Err(why) => return exit::usage(PROGRAM, &why.to_string()),
     };
-    match start(Config { supports, ..config }) {
+    match start(NodeServerConfig { supports, ..config }) {
         Ok(()) => ExitCode::SUCCESS,
         // The sources of the error are left out, because the text of each error already has its cause.
         Err(why) => exit::failed(PROGRAM, &why.to_string()),
@@ -98,19 +98,19 @@ pub fn embedded(
     stop: oneshot::Receiver<()>,
 ) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
     Box::pin(async move {
-        let flags = raftlog_process::embedded::flags::<Flags>(flags)?;
-        let config = Config::from_flags(flags, &hostname::hostname())?;
+        let flags = raftlog_process::embedded::flags::<NodeFlags>(flags)?;
+        let config = NodeServerConfig::from_flags(flags, &hostname::hostname())?;
         run::run_embedded(config, clients, logging, stop).await
     })
 }
 
 /// The command line of `raft-node`, for generated documentation.
 pub fn command() -> clap::Command {
-    Flags::command()
+    NodeFlags::command()
 }
 
 /// Sets up logging and threads, and runs the node on them.
-fn start(config: Config) -> anyhow::Result<()> {
+fn start(config: NodeServerConfig) -> anyhow::Result<()> {
     let logging = logging::init(config.log_format, Some(config.node))?;
     let service = raftlog_trace::Service {
         name: PROGRAM,

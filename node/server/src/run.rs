@@ -35,42 +35,42 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle as Task;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
-use crate::copy;
-use crate::driver::core_task::{Core, Edges};
-use crate::driver::formation::Formation;
+use crate::clone_guard;
+use crate::config::NodeServerConfig;
+use crate::driver::core_task::{CoreIoHandles, NodeCoreTask};
+use crate::driver::formation::ClusterFormationClient;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::cluster::download::DOWNLOADS_MAX;
 use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::erasures::ErasureService;
-use crate::grpc::forward::Forwarder;
-use crate::grpc::health::Health;
-use crate::grpc::limits::Limits;
-use crate::grpc::member_status::MemberStatuses;
+use crate::grpc::forward::LeaderForwarder;
+use crate::grpc::health::GrpcHealthReporters;
+use crate::grpc::limits::RequestMemoryLimits;
+use crate::grpc::member_status::MemberStatusClient;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::query_forward::QueryForwarder;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
-use crate::grpc::serve::{self, Services};
-use crate::handle::{COMMANDS_MAX, Handle};
-use crate::http_api::HttpBackend;
-use crate::lifecycle::Lifecycle;
-use crate::peers::addresses::Addresses;
-use crate::peers::announce::Announcer;
-use crate::peers::connect::Dialer;
-use crate::peers::look_up;
-use crate::peers::outbox::Outbox;
-use crate::relay::{Relay, Upstream};
-use crate::replicator::comparison::Comparer;
-use crate::replicator::copier::Copier;
-use crate::replicator::history::{Connected, History};
-use crate::replicator::link::ReplicatorLink;
-use crate::replicator::member_history::MemberHistory;
-use crate::replicator::results::Results;
-use crate::replicator::subjects::Subjects;
-use crate::replicator::verdict_file::VerdictFile;
-use crate::telemetry::lines::Stories;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::prefix_warnings::PrefixWarnings;
+use crate::grpc::serve::{self, NodeGrpcServices};
+use crate::handle::{COMMANDS_MAX, NodeCoreHandle};
+use crate::http_api::NodeHttpBackend;
+use crate::lifecycle::ShutdownTokens;
+use crate::peers::addresses::PeerAddressBook;
+use crate::peers::announce::AddressAnnouncer;
+use crate::peers::connect::PeerDialer;
+use crate::peers::dns_refresh;
+use crate::peers::outbox::PeerOutbox;
+use crate::relay::{LogReadRelay, ReplicatorUpstream};
+use crate::replicator::comparison::DivergenceCheckTask;
+use crate::replicator::copier::HistoryCopyClient;
+use crate::replicator::hashes::{OperationHashClient, OptionalReplicatorClient};
+use crate::replicator::link::ReplicatorLinkTask;
+use crate::replicator::member_history::HistoryRequestRouter;
+use crate::replicator::results::ExecutionResultWaiters;
+use crate::replicator::subjects::SubjectLookupClient;
+use crate::replicator::verdict_file::DivergenceVerdictFile;
+use crate::telemetry::lines::RateLimitedRequestLogs;
+use crate::telemetry::metrics::NodeMetrics;
+use crate::telemetry::prefix_warnings::PrefixConditionWarnings;
 use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
 use raftlog_core::{Bounds, HANDOVER_WAIT_MAX, Node, NodeConfig, TransferRefusal};
@@ -78,7 +78,7 @@ use raftlog_core::{Bounds, HANDOVER_WAIT_MAX, Node, NodeConfig, TransferRefusal}
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
 /// How long the clients of a new cluster wait for its replicators, so that its first operation has the highest feature level.
-const FOUNDING_WAIT: Duration = Duration::from_secs(3);
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 /// How long a stopping node still forwards requests: clients and load balancers need time to notice.
 const FORWARDING_AFTER_SIGNAL: Duration = Duration::from_secs(2);
 /// Time for calls in progress, and then for the disk, to finish at the end.
@@ -86,7 +86,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of completions queued for the core. It exceeds the queue of the disk thread, so that thread never waits for the core.
 const COMPLETIONS_MAX: usize = 1_024;
 
-struct Listeners {
+struct NodeListeners {
     clients: BoundedListener,
     peers: Option<BoundedListener>,
     http: BoundedListener,
@@ -94,13 +94,13 @@ struct Listeners {
 }
 
 /// Runs until a signal arrives; the error is one line for the user.
-pub(crate) async fn run(config: Config, logging: &LoggingHandle) -> anyhow::Result<()> {
+pub(crate) async fn run(config: NodeServerConfig, logging: &LoggingHandle) -> anyhow::Result<()> {
     let mut signals =
         ShutdownSignals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
     let config = Arc::new(config);
     let (security, guard) = open_guard(&config)?;
     let (node, disk) = tokio::select! {
-        opened = open_original(&config, &security) => opened?,
+        opened = open_unless_cloned(&config, &security) => opened?,
         // Recovery only reads, and makes only repairs that the next start would repeat.
         _ = signals.next() => return Ok(()),
     };
@@ -131,7 +131,7 @@ pub(crate) async fn run(config: Config, logging: &LoggingHandle) -> anyhow::Resu
 /// Serves clients at `clients` until `stop` is sent or dropped. The node has no successor to wait for, so it then ends as soon as
 /// the leases of consumers are stored.
 pub(crate) async fn run_embedded(
-    config: Config,
+    config: NodeServerConfig,
     clients: TcpListener,
     logging: &LoggingHandle,
     stop: oneshot::Receiver<()>,
@@ -146,14 +146,14 @@ pub(crate) async fn run_embedded(
         ended = running.ended() => Err(ended),
     };
     if result.is_ok() {
-        let _ = tokio::time::timeout(HANDOVER_WAIT_MAX, running.shared.core.retire()).await;
+        let _ = tokio::time::timeout(HANDOVER_WAIT_MAX, running.shared.core.prepare_shutdown()).await;
     }
     running.finish().await;
     result
 }
 
 /// Reads certificates and access rules.
-fn open_guard(config: &Config) -> anyhow::Result<(TlsReloader, AccessGuard)> {
+fn open_guard(config: &NodeServerConfig) -> anyhow::Result<(TlsReloader, AccessGuard)> {
     let security = TlsReloader::new(config.tls_files.clone(), config.tls_modes);
     let access = AccessFiles {
         rules: config.access.clone(),
@@ -164,7 +164,11 @@ fn open_guard(config: &Config) -> anyhow::Result<(TlsReloader, AccessGuard)> {
     Ok((security, guard))
 }
 
-fn bind(config: &Config, security: &TlsReloader, clients: TcpListener) -> anyhow::Result<Listeners> {
+fn bind(
+    config: &NodeServerConfig,
+    security: &TlsReloader,
+    clients: TcpListener,
+) -> anyhow::Result<NodeListeners> {
     let connections = ConnectionLimiter::new(listener::connections_max(listener::raise_descriptor_limit()));
     let clients = connections.bound_with_reserve("clients", clients);
     let audience = if config.peer_listen.is_some() {
@@ -182,7 +186,7 @@ fn bind(config: &Config, security: &TlsReloader, clients: TcpListener) -> anyhow
         }
     };
     let http = connections.bound("http", http::bind("--http-listen", config.http_listen)?);
-    Ok(Listeners {
+    Ok(NodeListeners {
         clients,
         peers,
         http,
@@ -191,15 +195,18 @@ fn bind(config: &Config, security: &TlsReloader, clients: TcpListener) -> anyhow
 }
 
 /// Opens the node, unless its data are a copy.
-async fn open_original(config: &Arc<Config>, security: &TlsReloader) -> anyhow::Result<(Node, FileDisk)> {
+async fn open_unless_cloned(
+    config: &Arc<NodeServerConfig>,
+    security: &TlsReloader,
+) -> anyhow::Result<(Node, FileDisk)> {
     let (node, mut disk) = open(Arc::clone(config)).await?;
-    let dialer = Dialer::new(security.clone());
-    copy::refuse(config, &node.status(clock::now()), &mut disk, &dialer).await?;
+    let dialer = PeerDialer::new(security.clone());
+    clone_guard::reject_cloned_data(config, &node.status(clock::now()), &mut disk, &dialer).await?;
     Ok((node, disk))
 }
 
 /// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
-async fn open(config: Arc<Config>) -> anyhow::Result<(Node, FileDisk)> {
+async fn open(config: Arc<NodeServerConfig>) -> anyhow::Result<(Node, FileDisk)> {
     let opening = tokio::task::spawn_blocking(move || {
         let node_config = NodeConfig {
             node: config.node,
@@ -216,7 +223,7 @@ async fn open(config: Arc<Config>) -> anyhow::Result<(Node, FileDisk)> {
             supports: config.supports,
             planted: Planted::default(),
             feature_level_delay: config.feature_level_delay,
-            founding_wait: FOUNDING_WAIT,
+            founding_wait: BOOTSTRAP_WAIT,
             retain_all: false,
         };
         open_directory(&config.data_dir, &node_config, config.retain_all)
@@ -284,44 +291,44 @@ fn open_directory(
 }
 
 /// The tasks of a running node.
-struct Running {
-    shared: Shared,
-    engine: Engine,
+struct RunningNodeTasks {
+    shared: NodeRuntimeContext,
+    engine: CoreAndDiskTasks,
     serving: Task<anyhow::Result<()>>,
     others: Vec<Task<()>>,
 }
 
 /// The values that almost every part needs. Clones share them.
 #[derive(Clone)]
-struct Shared {
+struct NodeRuntimeContext {
     guard: AccessGuard,
-    config: Arc<Config>,
-    core: Handle,
-    addresses: Arc<Addresses>,
-    lifecycle: Lifecycle,
-    metrics: Metrics,
-    stories: Stories,
-    upstream: Upstream,
-    history: Arc<MemberHistory>,
-    comparer: Arc<Comparer>,
+    config: Arc<NodeServerConfig>,
+    core: NodeCoreHandle,
+    addresses: Arc<PeerAddressBook>,
+    lifecycle: ShutdownTokens,
+    metrics: NodeMetrics,
+    request_logs: RateLimitedRequestLogs,
+    upstream: ReplicatorUpstream,
+    history: Arc<HistoryRequestRouter>,
+    divergence_checker: Arc<DivergenceCheckTask>,
 }
 
 /// The core task and the disk thread.
-struct Engine {
+struct CoreAndDiskTasks {
     task: Task<anyhow::Result<()>>,
     stop: CancellationToken,
     disk_thread: JoinHandle<()>,
 }
 
 fn start(
-    config: &Arc<Config>,
+    config: &Arc<NodeServerConfig>,
     guard: AccessGuard,
     security: TlsReloader,
     node: Node,
     disk: FileDisk,
-    listeners: Listeners,
+    listeners: NodeListeners,
     logging: &LoggingHandle,
-) -> anyhow::Result<Running> {
+) -> anyhow::Result<RunningNodeTasks> {
     let mut registry = Registry::default();
     process::register(&mut registry);
     raftlog_trace::register(&mut registry);
@@ -330,20 +337,23 @@ fn start(
     guard.register(&mut registry);
     let suppressed = SuppressedLineMetrics::default();
     suppressed.register(&mut registry);
-    let metrics = Metrics::default();
+    let metrics = NodeMetrics::default();
     metrics.register(&mut registry);
 
-    let addresses = Arc::new(Addresses::new(config.peers.clone(), Dialer::new(security)));
+    let addresses = Arc::new(PeerAddressBook::new(
+        config.peers.clone(),
+        PeerDialer::new(security),
+    ));
     let (connected, replicator) = watch::channel(None);
     let (engine, core) = start_engine(config, node, disk, &addresses, replicator, &metrics)?;
-    let shared = Shared {
-        comparer: Comparer::new(
+    let shared = NodeRuntimeContext {
+        divergence_checker: DivergenceCheckTask::new(
             core.clone(),
             guard.clone(),
             addresses.dialer.clone(),
             connected.subscribe(),
         ),
-        history: MemberHistory::new(
+        history: HistoryRequestRouter::new(
             core.clone(),
             config.data_dir.clone(),
             guard.clone(),
@@ -353,15 +363,15 @@ fn start(
         guard,
         config: Arc::clone(config),
         core,
-        upstream: Upstream::new(addresses.dialer.clone(), &config.replicator),
+        upstream: ReplicatorUpstream::new(addresses.dialer.clone(), &config.replicator),
         addresses,
-        lifecycle: Lifecycle::default(),
+        lifecycle: ShutdownTokens::default(),
         metrics,
-        stories: Stories::new(&suppressed, &Runtime::current()),
+        request_logs: RateLimitedRequestLogs::new(&suppressed, &Runtime::current()),
     };
     let (executed, executed_watch) = watch::channel(OperationIndex(0));
-    let health = Health::new(config.peer_listen.is_some());
-    let results = Results::new(shared.metrics.results_waiting.clone());
+    let health = GrpcHealthReporters::new(config.peer_listen.is_some());
+    let results = ExecutionResultWaiters::new(shared.metrics.results_waiting.clone());
     let services = services(
         &shared,
         executed_watch,
@@ -376,7 +386,7 @@ fn start(
     api_metrics.register(&mut registry);
     let probe = Arc::new(probe(&shared, registry));
     let api = config.http_api.clone().map(|settings| {
-        let backend = HttpBackend {
+        let backend = NodeHttpBackend {
             operations: services.operations.clone(),
             consumers: Arc::clone(&services.consumers),
             erasures: services.erasures.clone(),
@@ -401,9 +411,14 @@ fn start(
             config.replicator_name.clone(),
         )),
         tokio::spawn(shared.guard.clone().watch_files()),
-        tokio::spawn(Arc::clone(&shared.comparer).run(VerdictFile::within(&config.data_dir))),
+        tokio::spawn(
+            Arc::clone(&shared.divergence_checker).run(DivergenceVerdictFile::in_directory(&config.data_dir)),
+        ),
         tokio::spawn(announcer(&shared).run()),
-        tokio::spawn(look_up::run(shared.core.clone(), Arc::clone(&shared.addresses))),
+        tokio::spawn(dns_refresh::run(
+            shared.core.clone(),
+            Arc::clone(&shared.addresses),
+        )),
         tokio::spawn(http::serve(listeners.http, probe)),
         tokio::spawn({
             let config = Arc::clone(config);
@@ -411,7 +426,7 @@ fn start(
             async move { waiting::report(&config, status).await }
         }),
     ];
-    Ok(Running {
+    Ok(RunningNodeTasks {
         shared,
         engine,
         serving,
@@ -420,13 +435,13 @@ fn start(
 }
 
 fn start_engine(
-    config: &Config,
+    config: &NodeServerConfig,
     node: Node,
     disk: FileDisk,
-    addresses: &Arc<Addresses>,
-    replicator: watch::Receiver<Connected>,
-    metrics: &Metrics,
-) -> anyhow::Result<(Engine, Handle)> {
+    addresses: &Arc<PeerAddressBook>,
+    replicator: watch::Receiver<OptionalReplicatorClient>,
+    metrics: &NodeMetrics,
+) -> anyhow::Result<(CoreAndDiskTasks, NodeCoreHandle)> {
     let (completed, completions) = mpsc::channel(COMPLETIONS_MAX);
     let (report_loss, lost) = oneshot::channel();
     let disk = start_disk_thread(disk, completed, report_loss, metrics)
@@ -439,19 +454,19 @@ fn start_engine(
             config.data_dir.display()
         )
     })?;
-    let core = Handle::new(commands, watch, volume.clone());
-    let edges = Edges {
+    let core = NodeCoreHandle::new(commands, watch, volume.clone());
+    let edges = CoreIoHandles {
         disk: disk.operations,
-        peers: Outbox::new(
+        peers: PeerOutbox::new(
             core.clone(),
             Arc::clone(addresses),
             metrics.clone(),
             config.election_timeout_min,
         ),
-        formation: Formation::new(core.clone(), addresses.dialer.clone()),
-        subjects: Subjects::start(core.clone(), replicator.clone(), metrics.clone()),
-        copier: Copier::new(core.clone(), addresses.dialer.clone()),
-        history: History::start(core.clone(), replicator, metrics.clone()),
+        formation: ClusterFormationClient::new(core.clone(), addresses.dialer.clone()),
+        subjects: SubjectLookupClient::start(core.clone(), replicator.clone(), metrics.clone()),
+        copier: HistoryCopyClient::new(core.clone(), addresses.dialer.clone()),
+        hashes: OperationHashClient::start(core.clone(), replicator, metrics.clone()),
         published,
         leader_commit: core.leader_commit().clone(),
         timings: core.timings().clone(),
@@ -459,7 +474,7 @@ fn start_engine(
         volume,
     };
     let stop = CancellationToken::new();
-    let run = Core::new(node, edges).run(inputs, completions, stop.clone());
+    let run = NodeCoreTask::new(node, edges).run(inputs, completions, stop.clone());
     let run = async {
         tokio::select! {
             ended = run => ended,
@@ -467,7 +482,7 @@ fn start_engine(
         }
     };
     Ok((
-        Engine {
+        CoreAndDiskTasks {
             task: tokio::spawn(run),
             stop,
             disk_thread: disk.thread,
@@ -480,7 +495,7 @@ fn start_disk_thread(
     disk: FileDisk,
     completed: mpsc::Sender<Completion>,
     report_loss: oneshot::Sender<FilesLost>,
-    metrics: &Metrics,
+    metrics: &NodeMetrics,
 ) -> io::Result<DiskThread> {
     let queued_ops = metrics.queued_disk_ops.clone();
     let metrics = metrics.clone();
@@ -498,26 +513,26 @@ fn start_disk_thread(
 }
 
 fn services(
-    shared: &Shared,
+    shared: &NodeRuntimeContext,
     executed: watch::Receiver<OperationIndex>,
-    replicator: watch::Receiver<Connected>,
-    results: Results,
-    health: Health,
+    replicator: watch::Receiver<OptionalReplicatorClient>,
+    results: ExecutionResultWaiters,
+    health: GrpcHealthReporters,
     connections_max: usize,
-) -> Services {
-    let Shared {
+) -> NodeGrpcServices {
+    let NodeRuntimeContext {
         guard,
         config,
         core,
         history,
-        comparer,
+        divergence_checker,
         addresses,
         lifecycle,
         metrics,
-        stories,
+        request_logs,
         upstream,
     } = shared.clone();
-    let relay = Relay::new(
+    let relay = LogReadRelay::new(
         upstream.clone(),
         core.clone(),
         guard.clone(),
@@ -527,7 +542,7 @@ fn services(
     let timeout = config.election_timeout_min;
     let leader = core.watch_leader();
     let new_forwarder = || {
-        Forwarder::new(
+        LeaderForwarder::new(
             core.clone(),
             leader.clone(),
             Arc::clone(&addresses),
@@ -541,7 +556,7 @@ fn services(
         config: Arc::clone(&config),
         core: core.clone(),
         forwarder: Arc::clone(&forwarder),
-        members: Arc::new(MemberStatuses::new(
+        members: Arc::new(MemberStatusClient::new(
             core.clone(),
             addresses.dialer.clone(),
             &metrics,
@@ -552,10 +567,10 @@ fn services(
             timeout,
             metrics.clone(),
         )),
-        limits: Limits::new(&metrics),
-        prefix_warnings: PrefixWarnings::default(),
+        limits: RequestMemoryLimits::new(&metrics),
+        prefix_warnings: PrefixConditionWarnings::default(),
         metrics: metrics.clone(),
-        stories,
+        request_logs,
         executed,
         results,
         lifecycle: lifecycle.clone(),
@@ -589,10 +604,10 @@ fn services(
         timeout,
         verifications: Arc::new(Semaphore::new(VERIFICATIONS_MAX)),
         history,
-        comparer,
+        divergence_checker,
         operations: operations.clone(),
     };
-    Services {
+    NodeGrpcServices {
         operations,
         consumers: Arc::new(consumers),
         erasures,
@@ -605,25 +620,25 @@ fn services(
 }
 
 fn replicator_link(
-    shared: &Shared,
+    shared: &NodeRuntimeContext,
     executed: watch::Sender<OperationIndex>,
-    results: Results,
-    connected: watch::Sender<Connected>,
-) -> ReplicatorLink {
-    let Shared {
+    results: ExecutionResultWaiters,
+    connected: watch::Sender<OptionalReplicatorClient>,
+) -> ReplicatorLinkTask {
+    let NodeRuntimeContext {
         config,
         core,
         addresses,
         metrics,
-        stories,
+        request_logs,
         ..
     } = shared.clone();
-    ReplicatorLink {
+    ReplicatorLinkTask {
         config,
         core,
         dialer: addresses.dialer.clone(),
         metrics,
-        stories,
+        request_logs,
         executed,
         results,
         connected,
@@ -632,22 +647,22 @@ fn replicator_link(
     }
 }
 
-fn announcer(shared: &Shared) -> Announcer {
-    let Shared {
+fn announcer(shared: &NodeRuntimeContext) -> AddressAnnouncer {
+    let NodeRuntimeContext {
         config,
         core,
         addresses,
         ..
     } = shared.clone();
-    Announcer {
+    AddressAnnouncer {
         config,
         core,
         addresses,
     }
 }
 
-fn probe(shared: &Shared, registry: Registry) -> NodeProbe {
-    let Shared {
+fn probe(shared: &NodeRuntimeContext, registry: Registry) -> NodeProbe {
+    let NodeRuntimeContext {
         guard,
         config,
         core,
@@ -665,7 +680,7 @@ fn probe(shared: &Shared, registry: Registry) -> NodeProbe {
     }
 }
 
-impl Running {
+impl RunningNodeTasks {
     /// Waits until a task ends by itself, and returns the reason.
     async fn ended(&mut self) -> anyhow::Error {
         let (task, ended) = tokio::select! {
@@ -685,7 +700,7 @@ impl Running {
         let forwarding_until = tokio::time::Instant::now() + FORWARDING_AFTER_SIGNAL;
         let node = self.shared.config.node;
         let longest = HANDOVER_WAIT_MAX + self.shared.config.election_timeout_min;
-        match tokio::time::timeout(longest, self.shared.core.retire()).await {
+        match tokio::time::timeout(longest, self.shared.core.prepare_shutdown()).await {
             Ok(Ok(transferred)) => tracing::info!(
                 peer = transferred.leader.node,
                 term = transferred.term.0,
@@ -693,8 +708,8 @@ impl Running {
                 transferred.leader.node
             ),
             Ok(Err(TransferRefusal::NotLeader { .. })) => {}
-            Ok(Err(refused)) => {
-                let why = crate::grpc::refusal::transfer(refused);
+            Ok(Err(rejected)) => {
+                let why = crate::grpc::rejection::transfer(rejected);
                 tracing::info!("Node {node} could not hand leadership over: {}", why.message());
             }
             Err(_) => tracing::info!("Node {node} found no successor in time"),
@@ -721,7 +736,7 @@ impl Running {
         if !self.engine.task.is_finished() {
             let _ = (&mut self.engine.task).await;
         }
-        self.shared.stories.flush();
+        self.shared.request_logs.flush();
         let thread = self.engine.disk_thread;
         let joined = tokio::task::spawn_blocking(move || thread.join());
         let _ = tokio::time::timeout(DRAIN_MAX, joined).await;

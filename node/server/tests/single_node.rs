@@ -25,16 +25,16 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// Longest time to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Node {
+struct TestNodeProcess {
     process: Child,
     client_port: u16,
     http_port: u16,
     lines: Receiver<String>,
 }
 
-impl Drop for Node {
+impl Drop for TestNodeProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -78,7 +78,7 @@ fn command(directory: &Path, client_port: u16, http_port: u16) -> Command {
     command
 }
 
-impl Node {
+impl TestNodeProcess {
     fn start(directory: &Path) -> Self {
         let client_port = port::reserve();
         let http_port = port::reserve();
@@ -119,7 +119,7 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, connecting)
+        tokio::time::timeout(WAIT_TIMEOUT, connecting)
             .await
             .expect("the port opens")
     }
@@ -129,7 +129,7 @@ impl Node {
         loop {
             let line = self
                 .lines
-                .recv_timeout(PATIENCE)
+                .recv_timeout(WAIT_TIMEOUT)
                 .unwrap_or_else(|_| panic!("no line '{expected}'"));
             if line == expected {
                 return;
@@ -157,7 +157,7 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, asking)
+        tokio::time::timeout(WAIT_TIMEOUT, asking)
             .await
             .unwrap_or_else(|_| panic!("no {expected} in {path}"));
     }
@@ -169,8 +169,8 @@ impl Node {
     }
 }
 
-/// Waits until the node leads; its status.
-async fn leads(channel: &Channel) -> NodeStatus {
+/// Waits until the node leads, and returns its status.
+async fn wait_for_leadership(channel: &Channel) -> NodeStatus {
     let mut client = ClusterClient::new(channel.clone());
     let mut watch = client
         .watch_status(WatchStatusRequest::default())
@@ -191,7 +191,9 @@ async fn leads(channel: &Channel) -> NodeStatus {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.expect("it leads")
+    tokio::time::timeout(WAIT_TIMEOUT, waiting)
+        .await
+        .expect("it leads")
 }
 
 fn operation(data: &'static [u8]) -> SubmitClientRequestRequest {
@@ -204,9 +206,9 @@ fn operation(data: &'static [u8]) -> SubmitClientRequestRequest {
 #[tokio::test]
 async fn single_node_leads_commits_and_recovers_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    let first = leads(&channel).await;
+    let first = wait_for_leadership(&channel).await;
     assert_ne!(first.cluster_id, 0);
     let mut client = OperationsClient::new(channel.clone());
 
@@ -282,9 +284,9 @@ async fn single_node_leads_commits_and_recovers_after_a_restart() {
     node.expect_line("Node 1 could not hand leadership over: no other voter of that number");
     assert_eq!(node.process.wait().unwrap().code(), Some(0));
 
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    let again = leads(&channel).await;
+    let again = wait_for_leadership(&channel).await;
     assert_eq!(
         (again.cluster_id, again.member_id),
         (first.cluster_id, first.member_id)
@@ -299,9 +301,9 @@ async fn single_node_leads_commits_and_recovers_after_a_restart() {
 #[tokio::test]
 async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_index() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
     // The first request of a new cluster waits for the missing replicator.
     client.open_session(OpenSessionRequest {}).await.unwrap();
@@ -324,9 +326,9 @@ async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_i
 #[tokio::test]
 async fn sequence_that_was_used_for_another_operation_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
     let in_session = |sequence: u64, data: Bytes| SubmitClientRequestRequest {
         operation: data,
@@ -343,13 +345,13 @@ async fn sequence_that_was_used_for_another_operation_is_refused() {
     }
     for sequence in [0, 11] {
         let other = in_session(sequence.into(), Bytes::from_static(b"another operation"));
-        let refused = client.submit_client_request(other).await.unwrap_err();
-        assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
+        let rejected = client.submit_client_request(other).await.unwrap_err();
+        assert_eq!(rejected.code(), Code::FailedPrecondition, "{rejected:?}");
         assert_eq!(
-            error::reason_of(&refused).as_deref(),
+            error::reason_of(&rejected).as_deref(),
             Some(reason::SEQUENCE_REUSED)
         );
-        assert_eq!(error::reused_index_of(&refused), Some(u64::from(sequence) + 1));
+        assert_eq!(error::reused_index_of(&rejected), Some(u64::from(sequence) + 1));
         let same = in_session(sequence.into(), long(sequence));
         let answer = client.submit_client_request(same).await.unwrap();
         assert_eq!(answer.into_inner().index, u64::from(sequence) + 1);
@@ -359,9 +361,9 @@ async fn sequence_that_was_used_for_another_operation_is_refused() {
 #[tokio::test]
 async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
     let message = |header, count: usize| SubmitStreamRequest {
         header,
@@ -380,7 +382,7 @@ async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message
         let requests = tokio_stream::iter(good.into_iter().chain([bad, message(None, 1)]));
         let mut responses = client.submit_stream(requests).await.unwrap().into_inner();
         let first = next;
-        let refused = loop {
+        let rejected = loop {
             match responses.message().await {
                 Ok(Some(response)) => {
                     for run in response.runs {
@@ -392,7 +394,7 @@ async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message
                 Err(status) => break status,
             }
         };
-        assert_eq!(error::reason_of(&refused).as_deref(), Some(reason));
+        assert_eq!(error::reason_of(&rejected).as_deref(), Some(reason));
         assert_eq!(
             next - first,
             appended,
@@ -412,9 +414,9 @@ async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message
 #[tokio::test]
 async fn invalid_operations_and_garbage_are_refused_and_the_node_keeps_serving() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
     let too_long = SubmitClientRequestRequest {
         operation: vec![0; (1 << 20) + 1].into(),
@@ -435,8 +437,8 @@ async fn invalid_operations_and_garbage_are_refused_and_the_node_keeps_serving()
             .await
             .unwrap();
         let mut answer = Vec::new();
-        // The node closes the connection, with or without an answer.
-        let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer))
+        // The node closes the connection, with or without a response.
+        let _ = tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut answer))
             .await
             .expect("closed");
     }
@@ -461,7 +463,7 @@ fn fails(mut command: Command) -> (Option<i32>, String) {
 #[ignore = "long test of a rare fault"]
 async fn directory_in_use_is_refused_with_its_holder() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     node.connect().await;
     let (code, stderr) = fails(command(directory.path(), port::reserve(), port::reserve()));
     assert_eq!(code, Some(1));
@@ -474,7 +476,7 @@ async fn directory_in_use_is_refused_with_its_holder() {
 #[tokio::test]
 async fn failed_start_prints_the_reason_in_one_line() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     node.connect().await;
 
     let other = tempfile::tempdir().unwrap();
@@ -512,14 +514,17 @@ async fn flood(port: u16) -> Vec<tokio::net::TcpStream> {
     }
     // The last connection exceeds the limit.
     let mut last = open.pop().unwrap();
-    let closed = tokio::time::timeout(PATIENCE, last.read(&mut [0])).await;
+    let closed = tokio::time::timeout(WAIT_TIMEOUT, last.read(&mut [0])).await;
     assert!(matches!(closed, Ok(Ok(0) | Err(_))), "it is closed: {closed:?}");
     open
 }
 
-/// The reason why the node refuses a call on a new connection. Connections that the node closes are repeated.
-async fn refusal(node: &mut Node, call: impl AsyncFn(Channel) -> Result<(), tonic::Status>) -> String {
-    let refused = async {
+/// The reason why the node rejects a call on a new connection. Connections that the node closes are retried.
+async fn refusal(
+    node: &mut TestNodeProcess,
+    call: impl AsyncFn(Channel) -> Result<(), tonic::Status>,
+) -> String {
+    let rejected = async {
         loop {
             let channel = node.connect().await;
             let answer = call(channel).await;
@@ -529,19 +534,21 @@ async fn refusal(node: &mut Node, call: impl AsyncFn(Channel) -> Result<(), toni
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, refused).await.expect("it answers")
+    tokio::time::timeout(WAIT_TIMEOUT, rejected)
+        .await
+        .expect("it answers")
 }
 
 #[tokio::test]
 async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connections() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
 
     let to_clients = flood(node.client_port).await;
-    let metrics = tokio::time::timeout(PATIENCE, node.http("/metrics"))
+    let metrics = tokio::time::timeout(WAIT_TIMEOUT, node.http("/metrics"))
         .await
         .unwrap();
     let open = metrics
@@ -580,15 +587,15 @@ async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connect
             }
         }
     };
-    assert_eq!(tokio::time::timeout(PATIENCE, connecting).await.unwrap(), 2);
+    assert_eq!(tokio::time::timeout(WAIT_TIMEOUT, connecting).await.unwrap(), 2);
 }
 
 #[tokio::test]
 async fn query_without_a_replicator_is_refused_at_once_and_counted() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::start(directory.path());
+    let mut node = TestNodeProcess::start(directory.path());
     let channel = node.connect().await;
-    leads(&channel).await;
+    wait_for_leadership(&channel).await;
     let mut client = OperationsClient::new(channel);
     let query = |bytes: usize, allow_stale| QueryRequest {
         query: vec![b'x'; bytes].into(),
@@ -603,9 +610,9 @@ async fn query_without_a_replicator_is_refused_at_once_and_counted() {
             reason::INVALID_QUERY,
         ),
     ] {
-        let refused = client.query(request).await.unwrap_err();
-        assert_eq!(refused.code(), code, "{refused:?}");
-        assert_eq!(error::reason_of(&refused).as_deref(), Some(reason));
+        let rejected = client.query(request).await.unwrap_err();
+        assert_eq!(rejected.code(), code, "{rejected:?}");
+        assert_eq!(error::reason_of(&rejected).as_deref(), Some(reason));
     }
     let metrics = node.http("/metrics").await;
     for line in [

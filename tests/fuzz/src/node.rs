@@ -22,7 +22,7 @@ use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_replicator::core::LogOperation;
-use raftlog_server::fuzzing::{self, PeerMessage};
+use raftlog_server::fuzzing::{self, PeerMessageKind};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, Op, OpId};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -273,11 +273,13 @@ impl Rig {
         self.next_id += raftlog_proto::SUBMISSIONS_MAX as u64;
         let id = self.next_id;
         Some(match chunk.kind & 0x1f {
-            kind::REQUEST_VOTE => self.message(PeerMessage::RequestVote, from, bytes)?,
-            kind::VOTE => self.message(PeerMessage::Vote, from, bytes)?,
-            kind::APPEND_ENTRIES => self.message(PeerMessage::AppendEntries, from, bytes)?,
-            kind::APPEND_ENTRIES_RESPONSE => self.message(PeerMessage::AppendEntriesResponse, from, bytes)?,
-            kind::TIMEOUT_NOW => self.message(PeerMessage::TimeoutNow, from, bytes)?,
+            kind::REQUEST_VOTE => self.message(PeerMessageKind::RequestVote, from, bytes)?,
+            kind::VOTE => self.message(PeerMessageKind::Vote, from, bytes)?,
+            kind::APPEND_ENTRIES => self.message(PeerMessageKind::AppendEntries, from, bytes)?,
+            kind::APPEND_ENTRIES_RESPONSE => {
+                self.message(PeerMessageKind::AppendEntriesResponse, from, bytes)?
+            }
+            kind::TIMEOUT_NOW => self.message(PeerMessageKind::TimeoutNow, from, bytes)?,
             kind::SUBMIT => {
                 let proposal = Proposal::plain(id, fuzzing::operation(bytes)?);
                 let stream = (chunk.kind & 0x80 != 0).then_some(CLIENT_STREAM);
@@ -328,9 +330,9 @@ impl Rig {
                 until: self.now + Duration::from_secs(1),
             }),
             kind::STREAM_BROKEN => Input::PeerStreamBroken(from),
-            kind::COMPARE_HASH => self.message(PeerMessage::CompareHash, from, bytes)?,
-            kind::COMPARED => self.message(PeerMessage::Compared, from, bytes)?,
-            kind::ANNOUNCE_ADDRESSES => self.message(PeerMessage::AnnounceAddresses, from, bytes)?,
+            kind::COMPARE_HASH => self.message(PeerMessageKind::CompareHash, from, bytes)?,
+            kind::COMPARED => self.message(PeerMessageKind::Compared, from, bytes)?,
+            kind::ANNOUNCE_ADDRESSES => self.message(PeerMessageKind::AnnounceAddresses, from, bytes)?,
             kind::TAKE_SNAPSHOT => {
                 let within = Duration::from_millis(u64::from(first_byte(chunk)));
                 Input::TakeSnapshot { id, within }
@@ -339,16 +341,16 @@ impl Rig {
                 let (snapshot, offset) = fuzzing::download_snapshot(bytes)?;
                 Input::ReadSnapshot { id, snapshot, offset }
             }
-            kind::INSTALL_SNAPSHOT => self.message(PeerMessage::InstallSnapshot, from, bytes)?,
+            kind::INSTALL_SNAPSHOT => self.message(PeerMessageKind::InstallSnapshot, from, bytes)?,
             kind::INSTALL_SNAPSHOT_RESPONSE => self.message(
-                PeerMessage::InstallSnapshotResponse,
+                PeerMessageKind::InstallSnapshotResponse,
                 from,
                 self.about_offered(chunk)?,
             )?,
             kind::FOLLOWS if chunk.kind & 0x80 != 0 => {
-                self.message(PeerMessage::AppendEntries, from, self.follows_packed(bytes)?)?
+                self.message(PeerMessageKind::AppendEntries, from, self.follows_packed(bytes)?)?
             }
-            kind::FOLLOWS => self.message(PeerMessage::AppendEntries, from, self.follows(bytes)?)?,
+            kind::FOLLOWS => self.message(PeerMessageKind::AppendEntries, from, self.follows(bytes)?)?,
             kind::CHANGE_MEMBERSHIP => Input::ChangeMembership(fuzzing::change_membership(id, bytes)?),
             kind::INVITATION => fuzzing::invitation(self.node.member_id(), bytes)?,
             kind::REMOVED => Input::Removed {
@@ -360,7 +362,7 @@ impl Rig {
         })
     }
 
-    fn message(&self, kind: PeerMessage, from: MemberId, bytes: Bytes) -> Option<Input> {
+    fn message(&self, kind: PeerMessageKind, from: MemberId, bytes: Bytes) -> Option<Input> {
         // A node that belongs to no cluster refuses every header.
         self.node.cluster_id()?;
         fuzzing::peer_message(kind, from, self.node.member_id(), bytes)
@@ -447,7 +449,7 @@ impl Rig {
         let from = sender(chunk);
         for request in self.snapshot(chunk).into_iter().flatten() {
             let bytes = request.encode_to_vec().into();
-            if let Some(input) = self.message(PeerMessage::InstallSnapshot, from, bytes) {
+            if let Some(input) = self.message(PeerMessageKind::InstallSnapshot, from, bytes) {
                 self.node.handle(self.now, input);
                 self.carry_out(chunk.kind & 0x40 == 0);
             }

@@ -8,7 +8,7 @@ use raftlog_raft::{
     ids::MemberId,
     membership::{Configuration, Member},
 };
-use raftlog_server::confirm::{Confirmation, confirm};
+use raftlog_server::confirm::{UserConfirmation, confirm};
 use raftlog_storage::LOCK_FILE;
 use serde::Serialize;
 
@@ -88,9 +88,11 @@ impl RestoreDestination<'_> {
             return Err(self.not_created(&format!("give --yes to confirm, or -o table to see {what}")));
         }
         match confirm() {
-            Ok(Confirmation::Yes) => Ok(()),
-            Ok(Confirmation::No) => Err(self.not_created("the answer was not 'yes'")),
-            Ok(Confirmation::NoTerminal) => Err(self.not_created("give --yes to confirm the steps above")),
+            Ok(UserConfirmation::Yes) => Ok(()),
+            Ok(UserConfirmation::No) => Err(self.not_created("the answer was not 'yes'")),
+            Ok(UserConfirmation::NoTerminal) => {
+                Err(self.not_created("give --yes to confirm the steps above"))
+            }
             Err(error) => Err(unasked(format!(
                 "cannot ask on the terminal: {error}; give --yes to confirm"
             ))),

@@ -21,7 +21,7 @@ pub(super) const TERM: Term = Term(1);
 pub(super) const LEVEL: FeatureLevel = FeatureLevel::LATEST;
 /// The wall clock of all members.
 pub(super) const WALL_CLOCK: UnixMicros = UnixMicros(1_800_000_000_000_000);
-/// That clock in a message.
+/// [`WALL_CLOCK`] as a message reports it.
 pub(super) const REPORTED_CLOCK: WallClock = WallClock {
     own: WALL_CLOCK,
     trusted: Some(WALL_CLOCK),
@@ -52,13 +52,13 @@ pub(super) fn empty_log() -> Log {
 
 /// Operations of one session. Each acknowledges the responses to all earlier operations.
 #[derive(Debug)]
-pub(super) struct Operations {
+pub(super) struct OperationGenerator {
     data: Bytes,
     client_id: Arc<str>,
     sequence: u64,
 }
 
-impl Operations {
+impl OperationGenerator {
     pub(super) fn new() -> Self {
         Self {
             data: Bytes::from(vec![b'x'; OPERATION_BYTES]),
@@ -82,18 +82,18 @@ impl Operations {
 
 /// The entries of a leader: a no-op, the feature level, then submissions of one operation.
 #[derive(Debug)]
-pub(super) struct Entries {
+pub(super) struct EntryGenerator {
     replicated_state: ReplicatedState,
     last: LogIndex,
-    operations: Operations,
+    operations: OperationGenerator,
 }
 
-impl Entries {
+impl EntryGenerator {
     pub(super) fn new() -> Self {
         Self {
             replicated_state: ReplicatedState::new(configuration()),
             last: LogIndex(0),
-            operations: Operations::new(),
+            operations: OperationGenerator::new(),
         }
     }
 

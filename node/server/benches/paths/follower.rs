@@ -12,22 +12,22 @@ use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::Path;
-use super::entries::{Entries, LEADER, LEVEL, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
+use super::HotPathBench;
+use super::entries::{EntryGenerator, LEADER, LEVEL, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
 
 const FOLLOWER: u64 = 2;
 
 /// From a message with one entry, through its write to disk, to the acknowledgement.
-pub(super) struct Appends {
+pub(super) struct FollowerAppendBench {
     raft: Replica,
     now: MonotonicTime,
-    entries: Entries,
+    entries: EntryGenerator,
     running_hash: u64,
     round: u64,
     prepared: Vec<Message>,
 }
 
-impl Appends {
+impl FollowerAppendBench {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
         let config = Config::new(id(FOLLOWER));
@@ -42,7 +42,7 @@ impl Appends {
         Self {
             raft,
             now: MonotonicTime(0),
-            entries: Entries::new(),
+            entries: EntryGenerator::new(),
             running_hash: 0,
             round: 0,
             prepared: Vec::new(),
@@ -75,7 +75,7 @@ impl Appends {
         }
     }
 
-    /// Handles a message; whether the entry was acknowledged.
+    /// Handles a message. Returns whether the entry was acknowledged.
     fn handle(&mut self, message: Message) -> bool {
         self.raft.message(self.now, message);
         for effect in self.raft.flush(self.now) {
@@ -83,14 +83,14 @@ impl Appends {
                 self.raft.persisted(self.now, persist.ticket);
             }
         }
-        let answers = self.raft.flush(self.now);
-        black_box(answers)
+        let responses = self.raft.flush(self.now);
+        black_box(responses)
             .iter()
             .any(|effect| matches!(effect, Effect::Send(_)))
     }
 }
 
-impl Path for Appends {
+impl HotPathBench for FollowerAppendBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = (0..times).map(|_| self.next_message()).collect();
     }

@@ -15,21 +15,21 @@ use raftlog_time::MonotonicTime;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-use super::Path;
-use super::entries::{LEADER, LEVEL, Operations, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
+use super::HotPathBench;
+use super::entries::{LEADER, LEVEL, OperationGenerator, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
 
-/// Between two proposals.
-const STEP: Duration = Duration::from_micros(10);
+/// The time between two proposals.
+const PROPOSAL_INTERVAL: Duration = Duration::from_micros(10);
 
 /// A leader and its clock.
-struct Leader {
+struct BenchLeader {
     raft: Replica,
     now: MonotonicTime,
-    operations: Operations,
+    operations: OperationGenerator,
     proposed: u64,
 }
 
-impl Leader {
+impl BenchLeader {
     /// Elected by two others. All members have its entries, the last of which raises the feature level.
     fn elected() -> Self {
         let random = ChaCha8Rng::seed_from_u64(1);
@@ -50,7 +50,7 @@ impl Leader {
         let mut leader = Self {
             raft,
             now,
-            operations: Operations::new(),
+            operations: OperationGenerator::new(),
             proposed: 0,
         };
         leader.raft.set_wall_clock(now, WALL_CLOCK);
@@ -63,7 +63,7 @@ impl Leader {
                     pre_vote,
                     answer: VoteAnswer::Granted,
                 };
-                leader.raft.message(now, from(voter, vote));
+                leader.raft.message(now, message_from(voter, vote));
             }
         }
         leader.settle();
@@ -87,7 +87,7 @@ impl Leader {
         }
     }
 
-    fn respond(&mut self, Responses { persisted, messages }: Responses) {
+    fn respond(&mut self, ReplicationResponses { persisted, messages }: ReplicationResponses) {
         if let Some(ticket) = persisted {
             self.raft.persisted(self.now, ticket);
         }
@@ -102,13 +102,13 @@ impl Leader {
     }
 
     fn propose(&mut self, proposal: Request) -> Vec<Effect> {
-        self.now = self.now + STEP;
+        self.now = self.now + PROPOSAL_INTERVAL;
         self.raft.submit(self.now, proposal);
         self.raft.flush(self.now)
     }
 }
 
-fn from(member: u64, body: Body) -> Message {
+fn message_from(member: u64, body: Body) -> Message {
     Message {
         from: id(member),
         to: id(LEADER),
@@ -121,13 +121,13 @@ fn from(member: u64, body: Body) -> Message {
 
 /// The responses of the leader's disk and of the other members.
 #[derive(Default)]
-struct Responses {
+struct ReplicationResponses {
     persisted: Option<Ticket>,
     messages: Vec<Message>,
 }
 
-fn responses(effects: Vec<Effect>) -> Responses {
-    let mut responses = Responses::default();
+fn responses(effects: Vec<Effect>) -> ReplicationResponses {
+    let mut responses = ReplicationResponses::default();
     for effect in effects {
         match effect {
             Effect::Persist(persist) => responses.persisted = Some(persist.ticket),
@@ -156,7 +156,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                 };
                 responses
                     .messages
-                    .push(from(to.get(), Body::AppendEntriesResponse(response)));
+                    .push(message_from(to.get(), Body::AppendEntriesResponse(response)));
             }
             _ => {}
         }
@@ -165,24 +165,24 @@ fn responses(effects: Vec<Effect>) -> Responses {
 }
 
 /// From a proposal to its effects: a write and four messages.
-pub(super) struct Proposals {
-    leader: Leader,
+pub(super) struct LeaderProposeBench {
+    leader: BenchLeader,
     prepared: Vec<Request>,
     /// Effects of the last run.
     effects: Vec<Effect>,
 }
 
-impl Proposals {
+impl LeaderProposeBench {
     pub(super) fn new() -> Self {
         Self {
-            leader: Leader::elected(),
+            leader: BenchLeader::elected(),
             prepared: Vec::new(),
             effects: Vec::new(),
         }
     }
 }
 
-impl Path for Proposals {
+impl HotPathBench for LeaderProposeBench {
     fn prepare(&mut self, times: usize) {
         self.leader.respond(responses(std::mem::take(&mut self.effects)));
         self.leader.settle();
@@ -199,21 +199,21 @@ impl Path for Proposals {
 }
 
 /// From the completed write and the responses of four followers to the client's response and the next messages to the followers.
-pub(super) struct Acknowledgements {
-    leader: Leader,
-    prepared: Vec<Responses>,
+pub(super) struct LeaderCommitBench {
+    leader: BenchLeader,
+    prepared: Vec<ReplicationResponses>,
 }
 
-impl Acknowledgements {
+impl LeaderCommitBench {
     pub(super) fn new() -> Self {
         Self {
-            leader: Leader::elected(),
+            leader: BenchLeader::elected(),
             prepared: Vec::new(),
         }
     }
 }
 
-impl Path for Acknowledgements {
+impl HotPathBench for LeaderCommitBench {
     fn prepare(&mut self, times: usize) {
         let proposed = |_| {
             let proposal = self.leader.next_proposal();

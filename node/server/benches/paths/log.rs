@@ -6,11 +6,11 @@ use raftlog_application::entry::Entry;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Outcome, Wal, WalEvent, WalOptions};
 
-use super::Path;
-use super::entries::Entries;
+use super::HotPathBench;
+use super::entries::EntryGenerator;
 
 const VOLUME_BYTES: u64 = 1 << 30;
-const RECOVERED: usize = 1_000;
+const RECOVERED_ENTRIES: usize = 1_000;
 
 fn open(disk: &mut MemoryDisk) -> (Wal<Entry>, u64) {
     let mut visited = 0;
@@ -31,23 +31,23 @@ fn append(wal: &mut Wal<Entry>, entry: Entry) {
 }
 
 /// From an append to the batch that goes to the disk, which completes at once.
-pub(super) struct Appends {
+pub(super) struct WalAppendBench {
     wal: Wal<Entry>,
-    entries: Entries,
+    entries: EntryGenerator,
     prepared: Vec<Entry>,
 }
 
-impl Appends {
+impl WalAppendBench {
     pub(super) fn new() -> Self {
         let (wal, _) = open(&mut MemoryDisk::new(VOLUME_BYTES));
         Self {
             wal,
-            entries: Entries::new(),
+            entries: EntryGenerator::new(),
             prepared: Vec::new(),
         }
     }
 
-    /// Appends an entry; whether it was persisted.
+    /// Appends an entry. Returns whether it was persisted.
     fn append(&mut self, entry: Entry) -> bool {
         append(&mut self.wal, entry);
         let mut is_persisted = false;
@@ -61,7 +61,7 @@ impl Appends {
     }
 }
 
-impl Path for Appends {
+impl HotPathBench for WalAppendBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = self.entries.take(times);
     }
@@ -74,16 +74,16 @@ impl Path for Appends {
 }
 
 /// Opens a log whose entries were written one by one.
-pub(super) struct Recoveries {
+pub(super) struct WalRecoveryBench {
     disk: MemoryDisk,
     prepared: usize,
 }
 
-impl Recoveries {
+impl WalRecoveryBench {
     pub(super) fn new() -> Self {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (mut wal, _) = open(&mut disk);
-        for entry in Entries::new().take(RECOVERED) {
+        for entry in EntryGenerator::new().take(RECOVERED_ENTRIES) {
             append(&mut wal, entry);
             while let Some((id, op)) = wal.next_op() {
                 let result = disk.execute(&op);
@@ -94,7 +94,7 @@ impl Recoveries {
     }
 }
 
-impl Path for Recoveries {
+impl HotPathBench for WalRecoveryBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = times;
     }
@@ -102,7 +102,7 @@ impl Path for Recoveries {
     fn run(&mut self) {
         for _ in 0..self.prepared {
             let (wal, visited) = open(&mut self.disk);
-            assert_eq!(visited, RECOVERED as u64, "all entries are found");
+            assert_eq!(visited, RECOVERED_ENTRIES as u64, "all entries are found");
             black_box(wal);
         }
     }

@@ -1,14 +1,14 @@
 //! The hot paths of a node with fixed inputs, without clock, disk or network.
 
 mod entries;
+mod entry_codec;
 mod follower;
-mod form;
 mod leader;
 mod log;
 mod wire;
 
-/// A path that can run repeatedly.
-pub(crate) trait Path {
+/// The benchmark of one hot path, which can run repeatedly.
+pub(crate) trait HotPathBench {
     /// Prepares the inputs for this many runs.
     fn prepare(&mut self, times: usize);
 
@@ -17,33 +17,35 @@ pub(crate) trait Path {
 }
 
 /// Maximum number of inputs prepared at a time, because all are in memory.
-pub(crate) const TIMES_MAX: usize = 512;
+pub(crate) const RUNS_MAX: usize = 512;
 
-/// Creates a path.
-pub(crate) type Make = fn() -> Box<dyn Path>;
+/// Creates a benchmark.
+pub(crate) type BenchFactory = fn() -> Box<dyn HotPathBench>;
 
 /// All paths, by the names in `instructions.json`. The cluster is at the latest feature level. Operations have 256 bytes, a session
 /// and no subject.
-pub(crate) const ALL: [(&str, Make); 9] = [
+pub(crate) const ALL: [(&str, BenchFactory); 9] = [
     ("leader of five: proposal to effects", || {
-        Box::new(leader::Proposals::new())
+        Box::new(leader::LeaderProposeBench::new())
     }),
     ("leader of five: acknowledgements to answer", || {
-        Box::new(leader::Acknowledgements::new())
+        Box::new(leader::LeaderCommitBench::new())
     }),
     ("follower: append to acknowledgement", || {
-        Box::new(follower::Appends::new())
+        Box::new(follower::FollowerAppendBench::new())
     }),
-    ("log: append to batch on disk", || Box::new(log::Appends::new())),
+    ("log: append to batch on disk", || {
+        Box::new(log::WalAppendBench::new())
+    }),
     ("log: recovery of 1,000 entries", || {
-        Box::new(log::Recoveries::new())
+        Box::new(log::WalRecoveryBench::new())
     }),
-    ("entry: encode", || Box::new(form::Encoding::new())),
-    ("entry: decode", || Box::new(form::Decoding::new())),
+    ("entry: encode", || Box::new(entry_codec::EntryEncodeBench::new())),
+    ("entry: decode", || Box::new(entry_codec::EntryDecodeBench::new())),
     ("AppendEntries of 16 entries: encode", || {
-        Box::new(wire::Encoding::new())
+        Box::new(wire::MessageEncodeBench::new())
     }),
     ("AppendEntries of 16 entries: decode", || {
-        Box::new(wire::Decoding::new())
+        Box::new(wire::MessageDecodeBench::new())
     }),
 ];

@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_application::consensus::AppendEntries;
 use raftlog_raft::ids::{ClusterId, LogIndex};
-use raftlog_server::fuzzing::{self, PeerMessage};
+use raftlog_server::fuzzing::{self, PeerMessageKind};
 
-use super::Path;
-use super::entries::{Entries, LEADER, LEVEL, TERM, id};
+use super::HotPathBench;
+use super::entries::{EntryGenerator, LEADER, LEVEL, TERM, id};
 
 const ENTRIES: usize = 16;
 const FOLLOWER: u64 = 2;
 
 fn request() -> AppendEntries {
-    let mut entries = Entries::submissions();
+    let mut entries = EntryGenerator::submissions();
     AppendEntries {
         previous: entries.last(),
         previous_hash: None,
@@ -34,12 +34,12 @@ fn encode(request: AppendEntries) -> Vec<u8> {
 }
 
 /// Encodes a message of the core.
-pub(super) struct Encoding {
+pub(super) struct MessageEncodeBench {
     request: AppendEntries,
     prepared: Vec<AppendEntries>,
 }
 
-impl Encoding {
+impl MessageEncodeBench {
     pub(super) fn new() -> Self {
         Self {
             request: request(),
@@ -48,7 +48,7 @@ impl Encoding {
     }
 }
 
-impl Path for Encoding {
+impl HotPathBench for MessageEncodeBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = vec![self.request.clone(); times];
     }
@@ -61,12 +61,12 @@ impl Path for Encoding {
 }
 
 /// Decodes a message for the core.
-pub(super) struct Decoding {
+pub(super) struct MessageDecodeBench {
     bytes: Bytes,
     prepared: usize,
 }
 
-impl Decoding {
+impl MessageDecodeBench {
     pub(super) fn new() -> Self {
         Self {
             bytes: encode(request()).into(),
@@ -75,7 +75,7 @@ impl Decoding {
     }
 }
 
-impl Path for Decoding {
+impl HotPathBench for MessageDecodeBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = times;
     }
@@ -83,7 +83,8 @@ impl Path for Decoding {
     fn run(&mut self) {
         for _ in 0..self.prepared {
             let bytes = black_box(self.bytes.clone());
-            let input = fuzzing::peer_message(PeerMessage::AppendEntries, id(LEADER), id(FOLLOWER), bytes);
+            let input =
+                fuzzing::peer_message(PeerMessageKind::AppendEntries, id(LEADER), id(FOLLOWER), bytes);
             black_box(input).expect("an encoded message decodes");
         }
     }

@@ -10,8 +10,8 @@ use raftlog_raft::membership::Member;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
 use crate::peers::reach;
 use crate::wire;
 use raftlog_core::{Input, PeerReport};
@@ -20,16 +20,16 @@ use raftlog_core::{Input, PeerReport};
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The calls in progress: for each peer the latest status request and the latest Bootstrap.
-pub(crate) struct Formation {
-    core: Handle,
-    dialer: Dialer,
+pub(crate) struct ClusterFormationClient {
+    core: NodeCoreHandle,
+    dialer: PeerDialer,
     calls: JoinSet<()>,
     status_calls: BTreeMap<NodeNumber, AbortHandle>,
     bootstrap_calls: BTreeMap<NodeNumber, AbortHandle>,
 }
 
-impl Formation {
-    pub(crate) fn new(core: Handle, dialer: Dialer) -> Self {
+impl ClusterFormationClient {
+    pub(crate) fn new(core: NodeCoreHandle, dialer: PeerDialer) -> Self {
         Self {
             core,
             dialer,
@@ -40,7 +40,7 @@ impl Formation {
     }
 
     /// Requests the status of a peer, and reports it to the core, or that the peer is unreachable.
-    pub(crate) fn ask(&mut self, node: NodeNumber, address: String) {
+    pub(crate) fn probe(&mut self, node: NodeNumber, address: String) {
         while self.calls.try_join_next().is_some() {}
         let core = self.core.clone();
         let dialer = self.dialer.clone();
@@ -98,7 +98,7 @@ impl Formation {
 
 /// Connects to a node whose member ID is not known yet. This fails if the node's name cannot be resolved now: another node may have its
 /// last address, and without an ID nothing would show that.
-async fn connect(dialer: &Dialer, address: &str) -> anyhow::Result<Channel> {
+async fn connect(dialer: &PeerDialer, address: &str) -> anyhow::Result<Channel> {
     let connection = dialer.open(address, CALL_TIMEOUT).await?;
     if connection.is_remembered {
         bail!("its name cannot be resolved");
@@ -106,13 +106,17 @@ async fn connect(dialer: &Dialer, address: &str) -> anyhow::Result<Channel> {
     Ok(connection.channel)
 }
 
-async fn status_of(dialer: &Dialer, address: &str) -> anyhow::Result<PeerReport> {
+async fn status_of(dialer: &PeerDialer, address: &str) -> anyhow::Result<PeerReport> {
     let channel = connect(dialer, address).await?;
     let status = reach::status(channel).await?;
     Ok(wire::peer_report(status)?)
 }
 
-async fn send_bootstrap(dialer: &Dialer, address: &str, request: v1::BootstrapRequest) -> anyhow::Result<()> {
+async fn send_bootstrap(
+    dialer: &PeerDialer,
+    address: &str,
+    request: v1::BootstrapRequest,
+) -> anyhow::Result<()> {
     let channel = connect(dialer, address).await?;
     let mut client = ClusterClient::new(channel);
     client

@@ -1,5 +1,5 @@
-//! The commit index of a leader, for calls that are too frequent to ask the core task. Unlike the published status, it never lags behind an
-//! answer to a client.
+//! The commit index of a leader, for calls that are too frequent to query the core task. Unlike the published status, it never lags behind
+//! a response to a client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,16 +12,16 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// Clones share the index.
 #[derive(Debug, Clone)]
-pub(crate) struct LeaderCommit(Arc<AtomicU64>);
+pub(crate) struct SharedCommitIndex(Arc<AtomicU64>);
 
-impl Default for LeaderCommit {
+impl Default for SharedCommitIndex {
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(UNKNOWN)))
     }
 }
 
-impl LeaderCommit {
-    /// Takes the outline after a batch of inputs, before any output of that batch is carried out.
+impl SharedCommitIndex {
+    /// Takes the status summary after a batch of inputs, before any output of that batch is carried out.
     pub(super) fn observe(&self, outline: &Outline) {
         let leads = outline.standing.role == Role::Leader && outline.standing.leader_is_live;
         let index = if leads { outline.commit_index.0 } else { UNKNOWN };

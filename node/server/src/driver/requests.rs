@@ -1,49 +1,49 @@
-//! The requests that are in the core, which answers their proposals one by one and in any order.
+//! The requests that are in the core, which responds to their proposals one by one and in any order.
 
 use std::collections::BTreeMap;
 
 use smallvec::smallvec;
 
-use crate::grpc::limits::Reservation;
-use crate::handle::{Answers, Recipient, StreamResults};
+use crate::grpc::limits::MemoryReservation;
+use crate::handle::{ProposalResultSender, ProposalResults, SubmitStreamResults};
 use raftlog_core::{Committed, Refusal, RequestId};
 
-/// The requests that wait for answers, by the ID of their last proposal. Each holds a [`Reservation`], which limits their number.
+/// The requests that wait for responses, by the ID of their last proposal. Each holds a [`MemoryReservation`], which limits their number.
 #[derive(Default)]
-pub(super) struct Requests(BTreeMap<RequestId, Pending>);
+pub(super) struct SubmitRequestTracker(BTreeMap<RequestId, PendingSubmitRequest>);
 
-struct Pending {
+struct PendingSubmitRequest {
     first: RequestId,
-    results: Answers,
-    /// The number of proposals that the core has not answered yet.
+    results: ProposalResults,
+    /// The number of proposals that have no response from the core yet.
     missing: usize,
-    answer: Recipient,
-    _reservation: Reservation,
+    recipient: ProposalResultSender,
+    _reservation: MemoryReservation,
 }
 
-impl Requests {
-    /// Waits for the answers to `count` consecutive IDs.
+impl SubmitRequestTracker {
+    /// Waits for the responses to `count` consecutive IDs.
     pub(super) fn begin(
         &mut self,
         first: RequestId,
         count: usize,
-        reservation: Reservation,
-        answer: Recipient,
+        reservation: MemoryReservation,
+        recipient: ProposalResultSender,
     ) {
         assert!(count > 0, "a request has proposals");
-        let pending = Pending {
+        let pending = PendingSubmitRequest {
             first,
-            // These are placeholders. The caller gets the results only after answers have replaced all of them.
+            // These are placeholders. The caller gets the results only after responses have replaced all of them.
             results: smallvec![Err(Refusal::LeadershipLost); count],
             missing: count,
-            answer,
+            recipient,
             _reservation: reservation,
         };
         self.0.insert(first + count as u64 - 1, pending);
     }
 
-    /// Takes the answer to a proposal, which the core gives exactly once. When a request has all its answers, they go to its caller.
-    pub(super) fn answer(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
+    /// Takes the response to a proposal, which the core gives exactly once. When a request has all its responses, they go to its caller.
+    pub(super) fn complete(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
         let request = self.0.range_mut(id..).next();
         let Some((&last, pending)) = request.filter(|(_, pending)| pending.first <= id) else {
             return;
@@ -53,12 +53,12 @@ impl Requests {
         if pending.missing == 0
             && let Some(pending) = self.0.remove(&last)
         {
-            // The caller may have given up, which does not affect the submissions.
+            // The caller may have cancelled the request, which does not affect the submissions.
             let results = pending.results;
-            match pending.answer {
-                Recipient::Call(answer) => drop(answer.send(results)),
-                Recipient::Stream { position, answers } => {
-                    drop(answers.try_send(StreamResults { position, results }));
+            match pending.recipient {
+                ProposalResultSender::Call(recipient) => drop(recipient.send(results)),
+                ProposalResultSender::Stream { position, reply_to } => {
+                    drop(reply_to.try_send(SubmitStreamResults { position, results }));
                 }
             }
         }

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use raftlog_raft::ids::MemberId;
 use tokio::sync::mpsc::WeakSender;
 
-use crate::grpc::refusal;
-use crate::handle::ResponseSender;
+use crate::grpc::rejection;
+use crate::handle::RaftResponseSender;
 
 /// The latest stream of each leader.
 #[derive(Debug)]
-pub(crate) struct Responses<T> {
-    streams: BTreeMap<MemberId, ResponseSender<T>>,
+pub(crate) struct RaftResponseStreams<T> {
+    streams: BTreeMap<MemberId, RaftResponseSender<T>>,
 }
 
-impl<T> Default for Responses<T> {
+impl<T> Default for RaftResponseStreams<T> {
     fn default() -> Self {
         Self {
             streams: BTreeMap::new(),
@@ -22,14 +22,14 @@ impl<T> Default for Responses<T> {
     }
 }
 
-impl<T> Responses<T> {
+impl<T> RaftResponseStreams<T> {
     /// Sends the responses to `member` on this stream from now on.
-    pub(crate) fn open(&mut self, member: MemberId, stream: ResponseSender<T>) {
+    pub(crate) fn open(&mut self, member: MemberId, stream: RaftResponseSender<T>) {
         self.streams.retain(|_, stream| stream.strong_count() > 0);
         let previous = self.streams.insert(member, stream);
         // The previous stream would otherwise wait forever for its responses.
         if let Some(previous) = previous.and_then(|stream| stream.upgrade()) {
-            let status = refusal::replaced("a later stream of the same member replaced this stream");
+            let status = rejection::replaced("a later stream of the same member replaced this stream");
             let _ = previous.try_send(Err(status));
         }
     }

@@ -7,7 +7,7 @@ use tonic::{Code, Extensions, Status};
 
 use crate::grpc::forward;
 
-/// Refuses clients for whom the port has no connections left.
+/// Rejects clients for whom the port has no connections left.
 pub(crate) fn admit_connection(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
     match CallerConnection::of(extensions) {
         Some(caller) if forward::is_from_node(headers) => caller.mark_internal(),

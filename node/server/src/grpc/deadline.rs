@@ -6,10 +6,10 @@ use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
-/// Maximum time between the answer and the caller's deadline, so that the answer still arrives.
+/// Maximum time between the response and the caller's deadline, so that the response still arrives.
 const MARGIN_MAX: Duration = Duration::from_millis(20);
 
-/// The further margin for an operation that is committed and not executed yet. Without the answer, the caller would not know that the
+/// The further margin for an operation that is committed and not executed yet. Without the response, the caller would not know that the
 /// operation is committed.
 const EXECUTION_MARGIN_MAX: Duration = Duration::from_millis(200);
 
@@ -21,9 +21,9 @@ pub(crate) fn for_execution(timeout: Duration) -> Duration {
     timeout.saturating_sub(EXECUTION_MARGIN_MAX.min(timeout / MARGIN_DIVISOR))
 }
 
-/// The time for this call: the caller's `grpc-timeout` minus a margin for sending the answer; `None` if the caller sets none.
+/// The time for this call: the caller's `grpc-timeout` minus a margin for sending the response; `None` if the caller sets none.
 pub(crate) fn of(metadata: &MetadataMap) -> Option<Duration> {
-    let timeout = given(metadata.as_ref())?;
+    let timeout = client_timeout(metadata.as_ref())?;
     Some(timeout.saturating_sub(MARGIN_MAX.min(timeout / MARGIN_DIVISOR)))
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn until<T>(deadline: Option<Instant>, future: impl Future<Outp
 }
 
 /// The caller's `grpc-timeout`.
-pub(crate) fn given(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn client_timeout(headers: &HeaderMap) -> Option<Duration> {
     parse(headers.get("grpc-timeout")?.to_str().ok()?)
 }
 

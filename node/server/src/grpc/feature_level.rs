@@ -7,22 +7,22 @@ use raftlog_raft::feature::{FeatureLevel, Holdback};
 use tonic::{Code, Status};
 
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::origin::Origin;
-use crate::grpc::{forward, refusal};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::{forward, rejection};
 use crate::wire;
 use raftlog_core::{Input, Role};
 
 /// Maximum time for the call, and the default if the caller sets no deadline.
-const RAISE_MAX: Duration = Duration::from_secs(30);
+const RAISE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 impl ClusterService {
     /// Raises the level, or forwards the call to the leader.
     pub(super) async fn raise(
         &self,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
-        let timeout = timeout.map_or(RAISE_MAX, |timeout| timeout.min(RAISE_MAX));
+        let timeout = timeout.map_or(RAISE_TIMEOUT_MAX, |timeout| timeout.min(RAISE_TIMEOUT_MAX));
         let raised = tokio::time::timeout(timeout, self.route_raise(origin, timeout)).await;
         raised.unwrap_or_else(|_| {
             let message = "the feature level was not raised within the deadline, and may still be raised; repeat the call";
@@ -32,7 +32,7 @@ impl ClusterService {
 
     async fn route_raise(
         &self,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Duration,
     ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
         let status = self.core.published();
@@ -48,12 +48,12 @@ impl ClusterService {
                 match client.raise_feature_level(request).await {
                     Ok(response) => Ok(response.into_inner()),
                     Err(status) if status.code() == Code::Unimplemented => {
-                        Err(held_back(Holdback::OldNode(leader.node)))
+                        Err(blocked_error(Holdback::OldNode(leader.node)))
                     }
                     Err(status) => Err(forward::failure(&address, &status)),
                 }
             }
-            (leader, _) => Err(refusal::no_leader(leader.as_ref())),
+            (leader, _) => Err(rejection::no_leader(leader.as_ref())),
         }
     }
 
@@ -70,7 +70,7 @@ impl ClusterService {
                 return Ok(wire::level_to_wire(status.feature_level));
             }
             match status.feature_level_holdback {
-                Some(holdback) if holdback.node().is_some() => return Err(held_back(holdback)),
+                Some(blocker) if blocker.node().is_some() => return Err(blocked_error(blocker)),
                 Some(_) if watch.changed().await.is_ok() => {}
                 _ => {
                     let message = "leadership was lost before the feature level was raised: the outcome is unknown; repeat the call";
@@ -81,7 +81,7 @@ impl ClusterService {
     }
 }
 
-fn held_back(holdback: Holdback) -> Status {
-    let message = format!("the feature level cannot be raised: {holdback}");
+fn blocked_error(blocker: Holdback) -> Status {
+    let message = format!("the feature level cannot be raised: {blocker}");
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }

@@ -18,15 +18,15 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status, TimeoutExpired};
 
-use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, Origin};
-use crate::grpc::refusal;
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
-use crate::peers::connections::{Connection, Connections};
+use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, RequestOrigin};
+use crate::grpc::rejection;
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
+use crate::peers::connections::{PeerConnection, PeerConnectionPool};
 use raftlog_core::Leader;
 
-/// How long a forwarded request still waits for its answer once another leader is known.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long a forwarded request still waits for its response once another leader is known.
+const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(1);
 
 /// Whether another node sent this request.
 pub(crate) fn is_from_node(headers: &HeaderMap) -> bool {
@@ -51,27 +51,27 @@ pub(super) fn request<T>(message: T, by: NodeNumber, to: MemberId, timeout: Opti
 }
 
 /// Forwards requests, and keeps the connection to the latest leader.
-pub(crate) struct Forwarder {
-    core: Handle,
+pub(crate) struct LeaderForwarder {
+    core: NodeCoreHandle,
     leader: watch::Receiver<Option<MemberId>>,
-    addresses: Arc<Addresses>,
+    addresses: Arc<PeerAddressBook>,
     guard: AccessGuard,
     timeout: Duration,
-    connections: Connections,
-    /// The number of calls that were given up or have failed. At [`ABANDONED_CALLS_MAX`], the connection is replaced and the count begins
+    connections: PeerConnectionPool,
+    /// The number of calls that were cancelled or have failed. At [`ABANDONED_CALLS_MAX`], the connection is replaced and the count begins
     /// again.
     abandoned: AtomicUsize,
 }
 
-/// Counts a call as abandoned when it is dropped, unless it was answered.
-struct CallGuard<'a> {
+/// Counts a call as abandoned when it is dropped, unless it got a response.
+struct AbandonedCallGuard<'a> {
     abandoned: &'a AtomicUsize,
-    is_answered: bool,
+    has_response: bool,
 }
 
-impl Drop for CallGuard<'_> {
+impl Drop for AbandonedCallGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_answered {
+        if !self.has_response {
             self.abandoned.fetch_add(1, Relaxed);
         }
     }
@@ -79,16 +79,16 @@ impl Drop for CallGuard<'_> {
 
 /// The step of a request from this node to the member that serves it, which is usually the leader.
 #[derive(Clone, Copy)]
-pub(crate) struct Hop<'a> {
+pub(crate) struct ForwardingHop<'a> {
     pub(crate) leader: &'a Leader,
-    pub(crate) origin: &'a Origin,
-    pub(crate) needed: Needed,
+    pub(crate) origin: &'a RequestOrigin,
+    pub(crate) needed: ForwardedAuthRequirement,
     pub(crate) timeout: Option<Duration>,
 }
 
 /// The facts about the client that the leader has to know.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Needed {
+pub(crate) enum ForwardedAuthRequirement {
     /// The leader needs the client's identity while access rules are in force, because the request belongs to a session.
     Identity,
     /// The leader always needs the client's identity: the log records it, and it is the scope of idempotency keys.
@@ -97,7 +97,7 @@ pub(crate) enum Needed {
     Permission(Permission),
 }
 
-impl Needed {
+impl ForwardedAuthRequirement {
     /// The facts that are needed for a submission to the session `client_id`, which is empty for none.
     pub(crate) fn to_submit(client_id: &str) -> Self {
         if client_id.is_empty() {
@@ -117,17 +117,17 @@ impl Needed {
     }
 }
 
-impl Forwarder {
-    /// `leader` is from [`Handle::watch_leader`]. `timeout` limits connection attempts, and the time until a dead leader is detected.
+impl LeaderForwarder {
+    /// `leader` is from [`NodeCoreHandle::watch_leader`]. `timeout` limits connection attempts, and the time until a dead leader is detected.
     pub(crate) fn new(
-        core: Handle,
+        core: NodeCoreHandle,
         leader: watch::Receiver<Option<MemberId>>,
-        addresses: Arc<Addresses>,
+        addresses: Arc<PeerAddressBook>,
         guard: AccessGuard,
         timeout: Duration,
     ) -> Self {
         Self {
-            connections: Connections::new(addresses.dialer.clone(), timeout),
+            connections: PeerConnectionPool::new(addresses.dialer.clone(), timeout),
             leader,
             core,
             addresses,
@@ -139,8 +139,13 @@ impl Forwarder {
 
     /// Builds the request for the leader. It carries the client's identity if the connection uses TLS and the leader accepts identities. If
     /// it cannot, and the leader needs the identity, the error tells the client to ask the leader itself.
-    pub(crate) fn request<T>(&self, message: T, hop: Hop<'_>, uses_tls: bool) -> Result<Request<T>, Status> {
-        let Hop {
+    pub(crate) fn request<T>(
+        &self,
+        message: T,
+        hop: ForwardingHop<'_>,
+        uses_tls: bool,
+    ) -> Result<Request<T>, Status> {
+        let ForwardingHop {
             leader,
             origin,
             needed,
@@ -153,7 +158,7 @@ impl Forwarder {
             Some(identity) if is_trusted => raftlog_access::add_identity(request.metadata_mut(), identity),
             None | Some(CallerIdentity::Anonymous) => {}
             Some(_) if needed.is_anonymous(&self.guard) => {}
-            Some(_) => return Err(refusal::no_leader(Some(leader))),
+            Some(_) => return Err(rejection::no_leader(Some(leader))),
         }
         Ok(request)
     }
@@ -183,13 +188,15 @@ impl Forwarder {
     }
 
     /// A connection to the leader: the existing connection, or a new connection that opens on first use.
-    pub(crate) fn connection(&self, leader: &Leader) -> Result<Connection, Status> {
+    pub(crate) fn connection(&self, leader: &Leader) -> Result<PeerConnection, Status> {
         let reset = |abandoned| (abandoned >= ABANDONED_CALLS_MAX).then_some(0);
         if self.abandoned.fetch_update(Relaxed, Relaxed, reset).is_ok() {
             self.connections.forget(leader.member_id);
         }
         let address = self.address(leader);
-        let connection = self.connections.to(leader.member_id, &address, |_| false);
+        let connection = self
+            .connections
+            .get_or_connect(leader.member_id, &address, |_| false);
         connection.map_err(|why| unreachable(&address, &why.to_string()))
     }
 
@@ -203,26 +210,26 @@ impl Forwarder {
         }
     }
 
-    /// Waits for the leader's answer, but only [`GRACE`] longer once another leader is known.
-    pub(crate) async fn answer<T>(
+    /// Waits for the leader's response, but only [`LEADER_CHANGE_GRACE`] longer once another leader is known.
+    pub(crate) async fn await_response<T>(
         &self,
         leader: &Leader,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut guard = CallGuard {
+        let mut guard = AbandonedCallGuard {
             abandoned: &self.abandoned,
-            is_answered: false,
+            has_response: false,
         };
         let answer = tokio::select! {
             biased;
             answer = call => answer.map_err(|status| failure(&leader.client_address, &status)),
-            () = self.leader_replaced(leader) => Err(broken(&leader.client_address, "another leader was elected")),
+            () = self.leader_replaced(leader) => Err(connection_broken(&leader.client_address, "another leader was elected")),
         };
-        guard.is_answered = answer.is_ok();
+        guard.has_response = answer.is_ok();
         answer
     }
 
-    /// Returns [`GRACE`] after a leader other than `leader` is known.
+    /// Returns [`LEADER_CHANGE_GRACE`] after a leader other than `leader` is known.
     async fn leader_replaced(&self, leader: &Leader) {
         let mut watch = self.leader.clone();
         // The watch may be a moment behind the status from which the request has its leader.
@@ -235,14 +242,14 @@ impl Forwarder {
         if another.await.is_err() {
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(GRACE).await;
+        tokio::time::sleep(LEADER_CHANGE_GRACE).await;
     }
 }
 
-/// The error for the client if the leader answers with an error, or if there is no answer.
+/// The error for the client if the leader responds with an error, or if there is no response.
 pub(crate) fn failure(address: &str, status: &Status) -> Status {
     if error::reason_of(status).is_some() {
-        // The leader's own answer, without the metadata of its connection.
+        // The leader's own response, without the metadata of its connection.
         return Status::with_details(status.code(), status.message(), status.details().to_vec().into());
     }
     if error::never_sent(status) {
@@ -256,14 +263,14 @@ pub(crate) fn failure(address: &str, status: &Status) -> Status {
         Code::InvalidArgument | Code::OutOfRange => {
             error::status(status.code(), reason::INVALID_REQUEST, status.message())
         }
-        // The timer of the call has expired: at the leader, whose answer has no source, or in the channel.
+        // The timer of the call has expired: at the leader, whose response has no source, or in the channel.
         Code::Cancelled
             if status.source().is_none()
                 || raftlog_text::causes(status).any(<dyn Error>::is::<TimeoutExpired>) =>
         {
-            refusal::timed_out()
+            rejection::timed_out()
         }
-        _ => broken(address, status.message()),
+        _ => connection_broken(address, status.message()),
     }
 }
 
@@ -272,7 +279,7 @@ fn unreachable(address: &str, why: &str) -> Status {
     error::status(Code::Unavailable, reason::NO_LEADER, message)
 }
 
-pub(super) fn broken(address: &str, why: &str) -> Status {
+pub(super) fn connection_broken(address: &str, why: &str) -> Status {
     let message = format!(
         "the connection to the leader at {address} broke: {why}; the outcome is unknown, retry with the same session and sequence"
     );
@@ -289,8 +296,8 @@ mod tests {
 
     #[test]
     fn forwarding_errors_tell_whether_the_outcome_is_known() {
-        let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
-        let connect = Status::from_error(Box::new(ConnectError(Box::new(refused))));
+        let rejected = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        let connect = Status::from_error(Box::new(ConnectError(Box::new(rejected))));
         let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         let disk_full = error::status(Code::ResourceExhausted, reason::DISK_FULL, "full");
         for (status, code, reason) in [
@@ -340,8 +347,8 @@ mod tests {
         let request = request((), 3, own, Some(Duration::from_secs(2)));
         assert!(request.metadata().contains_key("grpc-timeout"));
         assert!(is_forwarded(request.metadata(), own).unwrap());
-        let refused = is_forwarded(request.metadata(), other).unwrap_err();
-        assert_eq!(error::reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
+        let rejected = is_forwarded(request.metadata(), other).unwrap_err();
+        assert_eq!(error::reason_of(&rejected).as_deref(), Some(reason::NO_LEADER));
         // A node of an earlier version gives no receiver.
         let mut from_earlier_version = MetadataMap::new();
         from_earlier_version.insert(FORWARDED_BY, AsciiMetadataValue::from(3));

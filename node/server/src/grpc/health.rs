@@ -9,19 +9,19 @@ use raftlog_proto::v1::raft_server::SERVICE_NAME as RAFT;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::handle::Handle;
-use crate::lifecycle::Lifecycle;
+use crate::handle::NodeCoreHandle;
+use crate::lifecycle::ShutdownTokens;
 use crate::telemetry::readiness::readiness;
 
 /// The reporter of each port.
 #[derive(Debug, Clone)]
-pub(crate) struct Health {
+pub(crate) struct GrpcHealthReporters {
     pub(crate) clients: HealthReporter,
     /// The same reporter as `clients` if one port serves both.
     pub(crate) peers: HealthReporter,
 }
 
-impl Health {
+impl GrpcHealthReporters {
     /// Creates one reporter if one port serves clients and peers, and otherwise two.
     pub(crate) fn new(has_port_for_peers: bool) -> Self {
         let clients = HealthReporter::new();
@@ -35,7 +35,12 @@ impl Health {
 
     /// Reports the readiness of the node as the health of its ports and of the services for clients. Raft and Cluster always serve, because a
     /// node becomes ready by their calls.
-    pub(crate) async fn report(self, core: Handle, lifecycle: Lifecycle, replicator_name: String) {
+    pub(crate) async fn report(
+        self,
+        core: NodeCoreHandle,
+        lifecycle: ShutdownTokens,
+        replicator_name: String,
+    ) {
         for service in [RAFT, CLUSTER] {
             self.peers
                 .set_service_status(service, ServingStatus::Serving)

@@ -21,10 +21,10 @@ use tonic::codegen::http::Request;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-use crate::grpc::limits::StreamBudgets;
+use crate::grpc::limits::StreamMemoryBudgets;
 use crate::grpc::operation::COPIED_BYTES_MAX;
-use crate::grpc::refusal;
-use crate::http2::Demand;
+use crate::grpc::rejection;
+use crate::http2::FlowControlDemand;
 
 /// A message begins with a byte that is 0 unless it is compressed, and with its length.
 const PREFIX_BYTES: usize = 5;
@@ -32,41 +32,41 @@ const PREFIX_BYTES: usize = 5;
 const EXPANSION_MAX: usize = 1_032;
 /// Maximum number of messages that wait for credit. Each of them may already have filled the narrow flow control window of its stream.
 const WAITING_MAX: usize = 8_192;
-/// While other messages wait for credit, a message must receive [`STEP_BYTES`] within this time, or it is refused.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// While other messages wait for credit, a message must receive [`STEP_BYTES`] within this time, or it is rejected.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// With a narrow flow control window, this many bytes take four round trips.
 const STEP_BYTES: usize = 64 << 10;
 
 /// The messages of a request.
-pub(crate) struct Messages {
+pub(crate) struct GrpcMessageReader {
     body: Body,
     /// The bytes of the last frame that are not read yet.
     rest: Bytes,
     encoding: Option<CompressionEncoding>,
-    demand: Option<Arc<Demand>>,
+    demand: Option<Arc<FlowControlDemand>>,
 }
 
-/// The result of an earlier call of [`Messages::short`].
+/// The result of an earlier call of [`GrpcMessageReader::peek_short`].
 #[derive(Clone, Copy)]
-pub(crate) enum ShortCheck {
+pub(crate) enum ShortMessageCheck {
     NotMade,
     Short,
     NotShort,
 }
 
 /// Memory for a message, until this is dropped.
-pub(crate) struct Credit(MemoryBudgetShare);
+pub(crate) struct MessageMemoryCredit(MemoryBudgetShare);
 
-impl Credit {
+impl MessageMemoryCredit {
     /// Waits for something that depends on the client. Fails if that takes long, and others need the memory.
-    pub(crate) async fn while_patient<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Status> {
-        let done = self.kept_for(PATIENCE, waiting).await;
-        done.ok_or_else(refusal::backpressure)
+    pub(crate) async fn wait_for_client<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Status> {
+        let done = self.wait_unless_evicted(SLOW_CLIENT_TIMEOUT, waiting).await;
+        done.ok_or_else(rejection::backpressure)
     }
 
     /// Returns the output of `waiting` as soon as it is ready. Returns `None` instead once `patience` has passed and another message waits
     /// for the memory. The caller then has to drop the credit.
-    pub(crate) async fn kept_for<T>(
+    pub(crate) async fn wait_unless_evicted<T>(
         &self,
         patience: Duration,
         waiting: impl Future<Output = T>,
@@ -79,7 +79,7 @@ impl Credit {
     }
 }
 
-impl Messages {
+impl GrpcMessageReader {
     /// Takes the body out of a request.
     pub(crate) fn of(request: &mut Request<Body>) -> Self {
         let encoding = request.headers().get("grpc-encoding");
@@ -95,7 +95,7 @@ impl Messages {
 
     /// Returns the message without its prefix if it is *short*: it is the only message of the request, has at most [`COPIED_BYTES_MAX`], is
     /// not compressed, and has arrived in one frame. Such a message needs no credit. It can still be read again afterwards.
-    pub(crate) async fn short(&mut self) -> Result<Option<Bytes>, Status> {
+    pub(crate) async fn peek_short(&mut self) -> Result<Option<Bytes>, Status> {
         self.fill().await?;
         let is_short = match self.rest.first_chunk().map(|prefix| (prefix[0], length(*prefix))) {
             Some((0, length)) => length <= COPIED_BYTES_MAX && PREFIX_BYTES + length == self.rest.len(),
@@ -114,12 +114,12 @@ impl Messages {
     pub(crate) async fn into_body(
         mut self,
         budget: &Arc<MemoryBudget>,
-        check: ShortCheck,
+        check: ShortMessageCheck,
     ) -> Result<Body, Status> {
         let is_short = match check {
-            ShortCheck::Short => true,
-            ShortCheck::NotShort => false,
-            ShortCheck::NotMade => self.short().await?.is_some(),
+            ShortMessageCheck::Short => true,
+            ShortMessageCheck::NotShort => false,
+            ShortMessageCheck::NotMade => self.peek_short().await?.is_some(),
         };
         if is_short {
             return Ok(Body::new(Full::new(self.rest)));
@@ -146,15 +146,16 @@ impl Messages {
     }
 
     /// The only message without its prefix and compression, for a caller that checks it before it decodes it.
-    pub(crate) async fn only(mut self, budget: &Arc<MemoryBudget>) -> Result<Bytes, Status> {
-        if let Some(short) = self.short().await? {
+    pub(crate) async fn read_unary(mut self, budget: &Arc<MemoryBudget>) -> Result<Bytes, Status> {
+        if let Some(short) = self.peek_short().await? {
             return Ok(short);
         }
         let encoding = self.encoding;
         // Boxed, so that the future of a short message stays small.
         let long = Box::pin(async move {
-            let body = self.into_body(budget, ShortCheck::NotShort).await?;
-            let mut messages = Streaming::new_request(Undecoded, body, encoding, Some(MESSAGE_BYTES_MAX));
+            let body = self.into_body(budget, ShortMessageCheck::NotShort).await?;
+            let mut messages =
+                Streaming::new_request(PassthroughDecoder, body, encoding, Some(MESSAGE_BYTES_MAX));
             messages.message().await
         });
         long.await?
@@ -162,15 +163,15 @@ impl Messages {
     }
 
     /// The handle by which the request tells its connection that it waits.
-    pub(crate) fn demand(&self) -> Option<Arc<Demand>> {
+    pub(crate) fn demand(&self) -> Option<Arc<FlowControlDemand>> {
         self.demand.clone()
     }
 
     /// The messages of a stream. It ends after an error, or when the client cancels it.
     pub(crate) fn decoded<M: Message + Default + 'static>(
         self,
-        budgets: StreamBudgets,
-    ) -> impl stream::Stream<Item = Result<(M, Credit), Status>> + Send + 'static {
+        budgets: StreamMemoryBudgets,
+    ) -> impl stream::Stream<Item = Result<(M, MessageMemoryCredit), Status>> + Send + 'static {
         stream::try_unfold((self, budgets), async |(mut messages, budgets)| {
             let (encoded, mut credit) = match messages.next_encoded(&budgets.short, &budgets.long).await {
                 Ok(Some(next)) => next,
@@ -198,7 +199,7 @@ impl Messages {
         &mut self,
         short: &Arc<MemoryBudget>,
         long: &Arc<MemoryBudget>,
-    ) -> Result<Option<(Bytes, Credit)>, Status> {
+    ) -> Result<Option<(Bytes, MessageMemoryCredit)>, Status> {
         while self.rest.len() < PREFIX_BYTES {
             let begun = std::mem::take(&mut self.rest);
             let continues = self.fill().await?;
@@ -222,21 +223,25 @@ impl Messages {
         Ok(Some((message, credit)))
     }
 
-    async fn credit(&mut self, budget: &Arc<MemoryBudget>, bytes: usize) -> Result<Credit, Status> {
+    async fn credit(
+        &mut self,
+        budget: &Arc<MemoryBudget>,
+        bytes: usize,
+    ) -> Result<MessageMemoryCredit, Status> {
         let mut share = budget.share();
         if !share.try_grow(bytes) {
             if budget.waiting() >= WAITING_MAX {
-                return Err(refusal::backpressure());
+                return Err(rejection::backpressure());
             }
-            let _waiting = self.demand.as_deref().map(Demand::wait);
+            let _waiting = self.demand.as_deref().map(FlowControlDemand::wait);
             share.grow(bytes).await;
         }
-        Ok(Credit(share))
+        Ok(MessageMemoryCredit(share))
     }
 
     /// The next bytes; fewer if the request ends.
-    async fn take(&mut self, count: usize, credit: &Credit) -> Result<Bytes, Status> {
-        if !credit.while_patient(self.fill()).await?? || self.rest.len() >= count {
+    async fn take(&mut self, count: usize, credit: &MessageMemoryCredit) -> Result<Bytes, Status> {
+        if !credit.wait_for_client(self.fill()).await?? || self.rest.len() >= count {
             return Ok(self.split(count));
         }
         let mut taken = Vec::with_capacity(count);
@@ -252,7 +257,7 @@ impl Messages {
                 }
                 Ok::<_, Status>(true)
             };
-            continues = credit.while_patient(step).await??;
+            continues = credit.wait_for_client(step).await??;
         }
         Ok(taken.into())
     }
@@ -288,9 +293,9 @@ impl Messages {
 }
 
 /// Leaves a message as it is.
-struct Undecoded;
+struct PassthroughDecoder;
 
-impl Decoder for Undecoded {
+impl Decoder for PassthroughDecoder {
     type Item = Bytes;
     type Error = Status;
 
@@ -320,24 +325,24 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::telemetry::metrics::Metrics;
+    use crate::telemetry::metrics::NodeMetrics;
 
     const WHOLE: &[u8] = b"\0\0\0\0\x05\x0a\x03xxx";
 
     fn budget(bytes: usize) -> Arc<MemoryBudget> {
-        let metrics = Metrics::default();
+        let metrics = NodeMetrics::default();
         MemoryBudget::new(bytes, &metrics.arriving_bytes, &metrics.arriving_evictions)
     }
 
-    fn budgets() -> StreamBudgets {
+    fn budgets() -> StreamMemoryBudgets {
         let short = budget(8);
         let long = budget(8);
-        StreamBudgets { short, long }
+        StreamMemoryBudgets { short, long }
     }
 
-    fn of(frames: impl stream::Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Messages {
+    fn of(frames: impl stream::Stream<Item = Result<Bytes, Status>> + Send + 'static) -> GrpcMessageReader {
         let body = StreamBody::new(frames.map(|frame| frame.map(Frame::data)));
-        Messages::of(&mut Request::new(Body::new(body)))
+        GrpcMessageReader::of(&mut Request::new(Body::new(body)))
     }
 
     fn frames(frames: &[&[u8]]) -> impl stream::Stream<Item = Result<Bytes, Status>> + Send + use<> {
@@ -351,7 +356,7 @@ mod tests {
     #[tokio::test]
     async fn short_message_in_a_single_frame_is_taken_as_it_is() {
         for case in [&[WHOLE][..], &[WHOLE, b""]] {
-            assert_eq!(of(frames(case)).short().await.unwrap().unwrap(), WHOLE[5..]);
+            assert_eq!(of(frames(case)).peek_short().await.unwrap().unwrap(), WHOLE[5..]);
         }
     }
 
@@ -368,8 +373,11 @@ mod tests {
             ("a long message", &[&long]),
         ] {
             let mut messages = of(frames(parts));
-            assert_eq!(messages.short().await.unwrap(), None, "{case}");
-            let body = messages.into_body(&budget(8), ShortCheck::NotMade).await.unwrap();
+            assert_eq!(messages.peek_short().await.unwrap(), None, "{case}");
+            let body = messages
+                .into_body(&budget(8), ShortMessageCheck::NotMade)
+                .await
+                .unwrap();
             assert_eq!(body.collect().await.unwrap().to_bytes(), parts.concat(), "{case}");
         }
     }
@@ -377,10 +385,10 @@ mod tests {
     #[tokio::test]
     async fn request_that_breaks_after_its_message_fails() {
         let broken = || of(frames(&[WHOLE]).chain(tokio_stream::once(Err(Status::cancelled("reset")))));
-        assert_eq!(broken().short().await.unwrap_err().code(), Code::Cancelled);
+        assert_eq!(broken().peek_short().await.unwrap_err().code(), Code::Cancelled);
         assert_eq!(
             broken()
-                .into_body(&budget(8), ShortCheck::NotMade)
+                .into_body(&budget(8), ShortMessageCheck::NotMade)
                 .await
                 .unwrap_err()
                 .code(),
@@ -420,16 +428,19 @@ mod tests {
     async fn message_above_the_limit_is_not_awaited() {
         let prefix = b"\0\xff\0\0\0";
         let messages = of(frames(&[prefix]).chain(tokio_stream::pending()));
-        let body = messages.into_body(&budget(8), ShortCheck::NotMade).await.unwrap();
+        let body = messages
+            .into_body(&budget(8), ShortMessageCheck::NotMade)
+            .await
+            .unwrap();
         assert_eq!(body.collect().await.unwrap().to_bytes(), prefix[..]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_message_keeps_its_credit_while_it_makes_progress() {
         let budget = budget(8);
-        let steps = frames(&[&vec![7; STEP_BYTES][..]; 4]).throttle(PATIENCE * 3 / 4);
-        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, ShortCheck::NotMade);
-        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortCheck::NotMade);
+        let steps = frames(&[&vec![7; STEP_BYTES][..]; 4]).throttle(SLOW_CLIENT_TIMEOUT * 3 / 4);
+        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, ShortMessageCheck::NotMade);
+        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortMessageCheck::NotMade);
         let (slow, other) = tokio::join!(biased; async { slow.await.map(drop) }, other);
         assert!(slow.is_ok() && other.is_ok());
     }
@@ -444,15 +455,15 @@ mod tests {
     async fn evict(sent: &[u8]) {
         let budget = budget(8);
         let stalled = of(frames(&[sent]).chain(tokio_stream::pending()));
-        let mut stalled = pin!(stalled.into_body(&budget, ShortCheck::NotMade));
-        assert!(timeout(PATIENCE / 2, &mut stalled).await.is_err());
+        let mut stalled = pin!(stalled.into_body(&budget, ShortMessageCheck::NotMade));
+        assert!(timeout(SLOW_CLIENT_TIMEOUT / 2, &mut stalled).await.is_err());
         let began = Instant::now();
         let (stalled, other) = tokio::join!(
             stalled,
-            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortCheck::NotMade)
+            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortMessageCheck::NotMade)
         );
         assert_eq!(stalled.unwrap_err().code(), Code::ResourceExhausted);
-        assert_eq!(began.elapsed(), PATIENCE / 2);
+        assert_eq!(began.elapsed(), SLOW_CLIENT_TIMEOUT / 2);
         assert!(!budget.share().try_grow(4), "the body has its credit");
         drop(other);
         assert!(budget.share().try_grow(8));

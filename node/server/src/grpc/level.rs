@@ -1,4 +1,4 @@
-//! Finds out why the cluster lacks the feature level that a call needs. This node's own level is not enough to refuse the call, because a
+//! Finds out why the cluster lacks the feature level that a call needs. This node's own level is not enough to reject the call, because a
 //! follower learns of a higher level later than the leader.
 
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
@@ -6,22 +6,22 @@ use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
-use crate::grpc::operations::{OperationsService, Route};
-use crate::wire::holdback_to_wire;
+use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::wire::blocker_to_wire;
 
 /// Why the cluster lacks a feature level.
-pub(crate) struct MissingLevel {
-    /// The leader's reason, for people.
+pub(crate) struct MissingFeatureLevel {
+    /// The leader's human-readable reason.
     pub(crate) why: String,
     /// The cluster has the first level, as a new one does, and no member is known to need an upgrade.
     pub(crate) is_forming: bool,
 }
 
-impl MissingLevel {
+impl MissingFeatureLevel {
     fn new(wait: FeatureLevelWait, level: Option<FeatureLevel>, last_index: OperationIndex) -> Self {
         let is_starting = match wait.kind() {
             FeatureLevelWaitKind::NoAnswer | FeatureLevelWaitKind::NoReplicator => true,
-            // A leader that has restarted before all members were there takes the founding for an upgrade.
+            // A leader that has restarted before all members were there mistakes the formation of the cluster for an upgrade.
             FeatureLevelWaitKind::Delay => last_index == OperationIndex(0),
             _ => false,
         };
@@ -35,22 +35,22 @@ impl MissingLevel {
 impl OperationsService {
     /// The leader's reason why the level is below `needed`. Returns `None` if the call may go on: the leader has the level already, or is
     /// about to raise it.
-    pub(crate) async fn why_below(
+    pub(crate) async fn missing_level(
         &self,
         needed: FeatureLevel,
-        route: &Route,
-    ) -> Result<Option<MissingLevel>, Status> {
+        route: &RequestRoute,
+    ) -> Result<Option<MissingFeatureLevel>, Status> {
         let own = self.core.status().await;
         let wait = match route {
-            Route::ThisNode => own
+            RequestRoute::ThisNode => own
                 .feature_level_holdback
-                .filter(|&holdback| own.feature_level < Some(needed) && holdback != Holdback::Raising)
-                .map(holdback_to_wire),
-            Route::Leader(leader) => {
+                .filter(|&blocker| own.feature_level < Some(needed) && blocker != Holdback::Raising)
+                .map(blocker_to_wire),
+            RequestRoute::Leader(leader) => {
                 let status = self.forwarder.status_of(leader).await?;
                 let needed = u32::from(needed.get());
                 if status.feature_level_max < needed {
-                    return Ok(Some(MissingLevel {
+                    return Ok(Some(MissingFeatureLevel {
                         why: Holdback::OldNode(leader.node).to_string(),
                         is_forming: false,
                     }));
@@ -60,9 +60,9 @@ impl OperationsService {
                 })
             }
         };
-        // The leader of a new cluster does not refuse such a call, but lets it wait for the level.
+        // The leader of a new cluster does not reject such a call, but lets it wait for the level.
         let wait = wait.filter(|_| !own.is_founding);
-        Ok(wait.map(|wait| MissingLevel::new(wait, own.feature_level, own.last_index)))
+        Ok(wait.map(|wait| MissingFeatureLevel::new(wait, own.feature_level, own.last_index)))
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_cluster_that_is_being_upgraded_is_not_forming() {
         let delay = Holdback::Delay(Duration::from_secs(1));
-        for (holdback, level, last_index, is_forming) in [
+        for (blocker, level, last_index, is_forming) in [
             (Holdback::NoAnswer(3), FeatureLevel::FIRST, 0, true),
             (Holdback::NoReplicator(3), FeatureLevel::FIRST, 7, true),
             (delay, FeatureLevel::FIRST, 0, true),
@@ -83,12 +83,9 @@ mod tests {
             (Holdback::OldNode(3), FeatureLevel::FIRST, 0, false),
             (Holdback::NoAnswer(3), FeatureLevel::CONSUMERS, 0, false),
         ] {
-            let missing = MissingLevel::new(
-                holdback_to_wire(holdback),
-                Some(level),
-                OperationIndex(last_index),
-            );
-            assert_eq!(missing.is_forming, is_forming, "{holdback:?} at level {level}");
+            let missing =
+                MissingFeatureLevel::new(blocker_to_wire(blocker), Some(level), OperationIndex(last_index));
+            assert_eq!(missing.is_forming, is_forming, "{blocker:?} at level {level}");
         }
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use raftlog_net::budget::MemoryBudget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::telemetry::metrics::{Level, Metrics};
+use crate::telemetry::metrics::{NodeMetrics, UnsignedGauge};
 
 /// Maximum bytes of client requests in progress, including forwarded requests. Streams do not count here, but in `STREAM_BYTES_MAX`.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// Added to the bytes of a request for each of its elements, such as submissions, so that [`BYTES_MAX`] also limits their number.
 pub(crate) const OVERHEAD_BYTES: usize = 512;
-/// Maximum bytes of operations in progress for all streams together, which wait instead of being refused. It is half of what the log may
+/// Maximum bytes of operations in progress for all streams together, which wait instead of being rejected. It is half of what the log may
 /// have uncommitted, which leaves memory for other requests.
 const STREAM_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of long messages that are being read.
@@ -22,34 +22,34 @@ const ARRIVING_LONG_BYTES_MAX: usize = 16 << 20;
 
 /// The byte budgets of requests. Clones share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Limits {
+pub(crate) struct RequestMemoryLimits {
     pub(crate) arriving_call_bytes: Arc<MemoryBudget>,
-    pub(crate) arriving_streams: StreamBudgets,
+    pub(crate) arriving_streams: StreamMemoryBudgets,
     free: Arc<Semaphore>,
     free_for_streams: Arc<Semaphore>,
-    in_flight: Level,
+    in_flight: UnsignedGauge,
 }
 
-/// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not hold up all streams.
+/// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not block all streams.
 #[derive(Debug, Clone)]
-pub(crate) struct StreamBudgets {
+pub(crate) struct StreamMemoryBudgets {
     pub(crate) short: Arc<MemoryBudget>,
     pub(crate) long: Arc<MemoryBudget>,
 }
 
 /// Capacity that is reserved until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Reservation {
+pub(crate) struct MemoryReservation {
     permit: OwnedSemaphorePermit,
-    in_flight: Level,
+    in_flight: UnsignedGauge,
 }
 
-impl Limits {
-    pub(crate) fn new(metrics: &Metrics) -> Self {
+impl RequestMemoryLimits {
+    pub(crate) fn new(metrics: &NodeMetrics) -> Self {
         let arriving = |max| MemoryBudget::new(max, &metrics.arriving_bytes, &metrics.arriving_evictions);
         Self {
             arriving_call_bytes: arriving(ARRIVING_CALL_BYTES_MAX),
-            arriving_streams: StreamBudgets {
+            arriving_streams: StreamMemoryBudgets {
                 short: arriving(ARRIVING_SHORT_BYTES_MAX),
                 long: arriving(ARRIVING_LONG_BYTES_MAX),
             },
@@ -60,14 +60,14 @@ impl Limits {
     }
 
     /// Reserves memory for `count` operations of this size in all, if there is enough.
-    pub(crate) fn try_reserve(&self, count: usize, bytes: usize) -> Option<Reservation> {
+    pub(crate) fn try_reserve(&self, count: usize, bytes: usize) -> Option<MemoryReservation> {
         let weight = weight(count, bytes, BYTES_MAX);
         let permit = Arc::clone(&self.free).try_acquire_many_owned(weight).ok()?;
         Some(self.reservation(permit))
     }
 
     /// Reserves memory for operations of a stream as soon as there is enough, in the order of the calls.
-    pub(crate) async fn reserve_for_stream(&self, count: usize, bytes: usize) -> Reservation {
+    pub(crate) async fn reserve_for_stream(&self, count: usize, bytes: usize) -> MemoryReservation {
         let weight = weight(count, bytes, STREAM_BYTES_MAX);
         let permit = Arc::clone(&self.free_for_streams)
             .acquire_many_owned(weight)
@@ -75,20 +75,20 @@ impl Limits {
         self.reservation(permit.expect("nothing closes the semaphore"))
     }
 
-    fn reservation(&self, permit: OwnedSemaphorePermit) -> Reservation {
+    fn reservation(&self, permit: OwnedSemaphorePermit) -> MemoryReservation {
         self.in_flight.inc_by(permit.num_permits() as u64);
         let in_flight = self.in_flight.clone();
-        Reservation { permit, in_flight }
+        MemoryReservation { permit, in_flight }
     }
 }
 
-impl Reservation {
+impl MemoryReservation {
     pub(crate) fn bytes(&self) -> usize {
         self.permit.num_permits()
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.in_flight.dec_by(self.bytes() as u64);
     }
@@ -107,8 +107,9 @@ mod tests {
 
     #[test]
     fn space_is_limited_and_released_when_reservations_are_dropped() {
-        let limits = Limits::new(&Metrics::default());
-        let reservations: Vec<Reservation> = std::iter::from_fn(|| limits.try_reserve(1, 1 << 20)).collect();
+        let limits = RequestMemoryLimits::new(&NodeMetrics::default());
+        let reservations: Vec<MemoryReservation> =
+            std::iter::from_fn(|| limits.try_reserve(1, 1 << 20)).collect();
         assert_eq!(reservations.len(), 63);
         assert!(limits.in_flight.get() <= BYTES_MAX as u64);
         drop(reservations);

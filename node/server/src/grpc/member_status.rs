@@ -12,40 +12,40 @@ use raftlog_text::root_cause;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use crate::grpc::{deadline, forward, refusal};
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
-use crate::peers::connections::Connections;
-use crate::telemetry::metrics::{InFlight, Level, Metrics};
+use crate::grpc::{deadline, forward, rejection};
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
+use crate::peers::connections::PeerConnectionPool;
+use crate::telemetry::metrics::{InFlightCallGuard, NodeMetrics, UnsignedGauge};
 
 /// Maximum number of calls that wait for other members.
 const CALLS_MAX: u64 = 64;
 /// The longest wait for a member.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A member gets half of the caller's time. So even over a slow link, the caller learns in time that the member is silent, and not this
-/// node.
+/// A member gets half of the caller's time. So even over a slow link, the caller learns in time that the member is unresponsive, and not
+/// this node.
 const TIMEOUT_DIVISOR: u32 = 2;
 
 /// Requests the status of other members for clients.
-pub(crate) struct MemberStatuses {
-    core: Handle,
+pub(crate) struct MemberStatusClient {
+    core: NodeCoreHandle,
     /// The number of calls in progress, which is at most [`CALLS_MAX`].
-    calls: Level,
-    connections: Connections,
+    calls: UnsignedGauge,
+    connections: PeerConnectionPool,
 }
 
-impl MemberStatuses {
-    pub(crate) fn new(core: Handle, dialer: Dialer, metrics: &Metrics) -> Self {
+impl MemberStatusClient {
+    pub(crate) fn new(core: NodeCoreHandle, dialer: PeerDialer, metrics: &NodeMetrics) -> Self {
         Self {
             core,
             calls: metrics.member_statuses_in_flight.clone(),
-            connections: Connections::new(dialer, WAIT_MAX),
+            connections: PeerConnectionPool::new(dialer, WAIT_MAX),
         }
     }
 
-    /// The status of the member that the metadata name. `None` if they name no other member that serves the call: this node then answers
-    /// with its own status, as earlier versions do.
+    /// The status of the member that the metadata name. `None` if they name no other member that serves the call: this node then returns
+    /// its own status, as earlier versions do.
     pub(crate) async fn requested(&self, metadata: &MetadataMap) -> Result<Option<v1::NodeStatus>, Status> {
         let own = self.core.published();
         let wanted = metadata.get(STATUS_OF_MEMBER).and_then(|id| id.to_str().ok());
@@ -54,14 +54,15 @@ impl MemberStatuses {
         let Some(member) = wanted.and_then(|id| own.configuration.member(id)) else {
             return Ok(None);
         };
-        let _call = InFlight::within(&self.calls, CALLS_MAX).ok_or_else(refusal::backpressure)?;
+        let _call =
+            InFlightCallGuard::try_acquire(&self.calls, CALLS_MAX).ok_or_else(rejection::backpressure)?;
         let limit =
             deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / TIMEOUT_DIVISOR));
-        self.of(member, limit).await
+        self.fetch(member, limit).await
     }
 
     /// The status of another member; `None` if its version does not serve the call.
-    pub(crate) async fn of(
+    pub(crate) async fn fetch(
         &self,
         member: &Member,
         limit: Duration,
@@ -79,7 +80,7 @@ impl MemberStatuses {
         let is_listed = |id| own.configuration.member(id).is_some();
         let connection = self
             .connections
-            .to(member.id, address, is_listed)
+            .get_or_connect(member.id, address, is_listed)
             .map_err(|why| {
                 let message = format!("cannot connect to node {} at {address}: {why}", member.node);
                 error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)

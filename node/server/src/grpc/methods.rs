@@ -4,9 +4,9 @@ use raftlog_access::status::hide_in_node;
 use raftlog_proto::v1::{self, operations_server::Operations};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::grpc::fast_path::SubmitStreamBody;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::shortcut::Streamed;
-use crate::grpc::submit::stream::Outgoing;
+use crate::grpc::submit::stream::SubmitResponseStream;
 use crate::grpc::{deadline, forward};
 use crate::wire;
 
@@ -40,7 +40,7 @@ impl Operations for OperationsService {
         self.unary(request).await
     }
 
-    type SubmitStreamStream = Outgoing;
+    type SubmitStreamStream = SubmitResponseStream;
 
     async fn submit_stream(
         &self,
@@ -48,7 +48,7 @@ impl Operations for OperationsService {
     ) -> Result<Response<Self::SubmitStreamStream>, Status> {
         self.log("SubmitStream");
         let origin = self.origin(&request)?;
-        let messages = request.extensions().get().and_then(Streamed::take);
+        let messages = request.extensions().get().and_then(SubmitStreamBody::take);
         let responses = self
             .clone()
             .stream(messages.expect("the shortcut takes the body"), origin);
@@ -68,7 +68,7 @@ impl Operations for OperationsService {
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
         let other = self.members.requested(request.metadata()).await;
-        let mut status = match other.inspect_err(|status| self.metrics.refused(status))? {
+        let mut status = match other.inspect_err(|status| self.metrics.rejected(status))? {
             Some(other) => other,
             None => wire::status_to_wire(
                 &*self.core.status().await,

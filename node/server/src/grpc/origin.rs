@@ -21,7 +21,7 @@ pub(super) const FORWARDED_BY: &str = "raftlog-forwarded-by";
 /// Identifies the member that a forwarded request is for.
 pub(super) const FORWARDED_TO: &str = "raftlog-forwarded-to";
 
-/// Whether another node forwarded this request: it is not forwarded again. Refuses a request for another member: the leader's address may
+/// Whether another node forwarded this request: it is not forwarded again. Rejects a request for another member: the leader's address may
 /// belong to this node by now.
 pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool, Status> {
     let receiver = metadata.get(FORWARDED_TO).map(AsciiMetadataValue::as_bytes);
@@ -35,7 +35,7 @@ pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool
 
 /// The origin of a client's request.
 #[derive(Debug, Clone)]
-pub(crate) struct Origin {
+pub(crate) struct RequestOrigin {
     /// Another node has forwarded the request, so it is not forwarded again.
     pub(crate) is_forwarded: bool,
     /// The client; `None` while every client may do everything.
@@ -46,12 +46,12 @@ pub(crate) struct Origin {
     pub(crate) submitter: Submitter,
     /// The remote address of the connection. For a forwarded request, that is the address of the forwarding node, not of the client.
     pub(crate) from: Option<SocketAddr>,
-    /// The time at which the request arrived, and its timeout less a margin for sending the answer. It is `None` without a timeout.
+    /// The time at which the request arrived, and its timeout less a margin for sending the response. It is `None` without a timeout.
     pub(crate) time: Option<(Instant, Duration)>,
 }
 
-impl Origin {
-    /// The origin of a request that has reached the member `own`. Refuses a request that was forwarded to another member.
+impl RequestOrigin {
+    /// The origin of a request that has reached the member `own`. Rejects a request that was forwarded to another member.
     pub(crate) fn of<T>(request: &Request<T>, own: MemberId) -> Result<Self, Status> {
         let identity = request.extensions().get::<CallerIdentity>().cloned();
         let submitter = match &identity {
@@ -72,13 +72,13 @@ impl Origin {
         })
     }
 
-    /// The deadline for the answer.
-    pub(crate) fn answer_until(&self) -> Option<Instant> {
+    /// The deadline for the response.
+    pub(crate) fn response_deadline(&self) -> Option<Instant> {
         self.time.map(|(arrived, timeout)| arrived + timeout)
     }
 
     /// The deadline for executing the operations of the request.
-    pub(crate) fn execute_until(&self) -> Option<Instant> {
+    pub(crate) fn execution_deadline(&self) -> Option<Instant> {
         self.time
             .map(|(arrived, timeout)| arrived + deadline::for_execution(timeout))
     }

@@ -17,25 +17,25 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::forward::{self, Needed};
-use crate::grpc::origin::Origin;
-use crate::grpc::{deadline, refusal};
+use crate::grpc::forward::{self, ForwardedAuthRequirement};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::{deadline, rejection};
 
 /// Maximum time for a call, and the default if the caller sets no deadline.
-const CALL_MAX: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// The value of the field `node` if the caller has chosen no node.
 const NO_NODE: u32 = 0;
 
 /// The service Cluster on the port for clients, if peers have another port. It serves only `ListParked`, which needs just the permission to
 /// read.
 #[derive(Clone)]
-pub(super) struct OnlyListParked(pub(super) ClusterServer<ClusterService>);
+pub(super) struct ListParkedServer(pub(super) ClusterServer<ClusterService>);
 
-impl NamedService for OnlyListParked {
+impl NamedService for ListParkedServer {
     const NAME: &'static str = SERVICE_NAME;
 }
 
-impl Service<http::Request<Body>> for OnlyListParked {
+impl Service<http::Request<Body>> for ListParkedServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -53,7 +53,7 @@ impl Service<http::Request<Body>> for OnlyListParked {
 }
 
 /// Where a call goes next.
-enum NextHop<T> {
+enum ParkedCallTarget<T> {
     Replicator(ReplicatorClient<Channel>, T),
     /// The peer address of another node, and the request for it.
     Node(String, ClusterClient<Channel>, Request<T>),
@@ -68,20 +68,20 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Read).await? {
-                NextHop::Replicator(mut client, mut message) => {
+                ParkedCallTarget::Replicator(mut client, mut message) => {
                     // A follower's replicator may be asked for its copy of the list. The leader's replicator has the cluster's own list, so
                     // it is asked as if no node were chosen.
                     if self.core.published().role == Role::Leader {
                         message.node = NO_NODE;
                     }
-                    of_replicator(client.list_own_parked(message).await)
+                    replicator_response(client.list_own_parked(message).await)
                 }
-                NextHop::Node(address, mut client, request) => {
-                    of_node(&address, client.list_parked(request).await)
+                ParkedCallTarget::Node(address, mut client, request) => {
+                    node_response(&address, client.list_parked(request).await)
                 }
             }
         };
-        within(
+        with_timeout(
             timeout,
             call,
             "the replicator did not answer within the deadline; repeat the call",
@@ -97,17 +97,17 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Admin).await? {
-                NextHop::Replicator(mut client, message) => {
-                    of_replicator(client.control_own_execution(message).await)
+                ParkedCallTarget::Replicator(mut client, message) => {
+                    replicator_response(client.control_own_execution(message).await)
                 }
-                NextHop::Node(address, mut client, request) => {
-                    of_node(&address, client.control_execution(request).await)
+                ParkedCallTarget::Node(address, mut client, request) => {
+                    node_response(&address, client.control_execution(request).await)
                 }
             }
         };
         let late = "the command was not durable within the deadline, and may still take effect; see 'raftctl parked list' and \
                     'raftctl status'";
-        within(timeout, call, late).await
+        with_timeout(timeout, call, late).await
     }
 
     async fn next_hop<T>(
@@ -115,28 +115,28 @@ impl ClusterService {
         request: Request<T>,
         node: u32,
         needs: Permission,
-    ) -> Result<NextHop<T>, Status> {
-        let origin = Origin::of(&request, self.core.published().member_id)?;
+    ) -> Result<ParkedCallTarget<T>, Status> {
+        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
         let timeout = timeout_of(&request);
         let message = request.into_inner();
         let Some(other) = self.other_node(node)? else {
             let client = self.replicator.borrow().clone();
-            return Ok(NextHop::Replicator(
+            return Ok(ParkedCallTarget::Replicator(
                 client.ok_or_else(|| self.no_replicator())?,
                 message,
             ));
         };
         if origin.is_forwarded {
-            return Err(refusal::no_leader(self.core.published().leader.as_ref()));
+            return Err(rejection::no_leader(self.core.published().leader.as_ref()));
         }
-        let hop = forward::Hop {
+        let hop = forward::ForwardingHop {
             leader: &other,
             origin: &origin,
-            needed: Needed::Permission(needs),
+            needed: ForwardedAuthRequirement::Permission(needs),
             timeout: Some(timeout),
         };
         match self.to_member(message, hop).await {
-            Ok((address, client, request)) => Ok(NextHop::Node(address, client, request)),
+            Ok((address, client, request)) => Ok(ParkedCallTarget::Node(address, client, request)),
             Err(status) if node == NO_NODE => Err(status),
             Err(_) => {
                 let message = format!(
@@ -157,7 +157,7 @@ impl ClusterService {
             if executor.is_some_and(|executor| !executor.on_leader) {
                 return Ok(None);
             }
-            let leader = status.leader.clone().ok_or_else(|| refusal::no_leader(None))?;
+            let leader = status.leader.clone().ok_or_else(|| rejection::no_leader(None))?;
             return Ok((leader.member_id != status.member_id).then_some(leader));
         }
         if node == status.node {
@@ -189,27 +189,27 @@ impl ClusterService {
 }
 
 fn timeout_of<T>(request: &Request<T>) -> Duration {
-    deadline::of(request.metadata()).map_or(CALL_MAX, |timeout| timeout.min(CALL_MAX))
+    deadline::of(request.metadata()).map_or(CALL_TIMEOUT_MAX, |timeout| timeout.min(CALL_TIMEOUT_MAX))
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
     late: &str,
 ) -> Result<Response<T>, Status> {
-    let answer = tokio::time::timeout(timeout, call).await;
-    let answer = answer.map_err(|_| error::status(Code::DeadlineExceeded, reason::TIMED_OUT, late))?;
-    answer.map(Response::new)
+    let response = tokio::time::timeout(timeout, call).await;
+    let response = response.map_err(|_| error::status(Code::DeadlineExceeded, reason::TIMED_OUT, late))?;
+    response.map(Response::new)
 }
 
-fn of_node<T>(address: &str, answer: Result<Response<T>, Status>) -> Result<T, Status> {
-    answer
+fn node_response<T>(address: &str, response: Result<Response<T>, Status>) -> Result<T, Status> {
+    response
         .map(Response::into_inner)
         .map_err(|status| forward::failure(address, &status))
 }
 
-fn of_replicator<T>(answer: Result<Response<T>, Status>) -> Result<T, Status> {
-    answer.map(Response::into_inner).map_err(|status| {
+fn replicator_response<T>(response: Result<Response<T>, Status>) -> Result<T, Status> {
+    response.map(Response::into_inner).map_err(|status| {
         if error::reason_of(&status).is_some() {
             // Without the metadata of the replicator's connection.
             Status::with_details(status.code(), status.message(), status.details().to_vec().into())

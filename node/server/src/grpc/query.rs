@@ -1,4 +1,4 @@
-//! Queries of clients: validation, timeouts, metrics, and the choice of the member that answers. The [`raftlog_core`] processes them.
+//! Queries of clients: validation, timeouts, metrics, and the choice of the member that serves them. The [`raftlog_core`] processes them.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -11,28 +11,28 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::grpc::operations::OperationsService;
-use crate::grpc::query_forward::Forwarded;
-use crate::grpc::refusal;
-use crate::telemetry::metrics::InFlight;
+use crate::grpc::query_forward::QueryForwardOutcome;
+use crate::grpc::rejection;
+use crate::telemetry::metrics::InFlightCallGuard;
 use raftlog_core::{Query, QueryResult, Soundness};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest timeout of a query: a query takes up space until then, even if the caller has disconnected.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A state machine that lags behind the log for longer may hang or rebuild its state, so other members are asked too.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A state machine that lags behind the log for longer may hang or rebuild its state, so other members are queried too.
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// This node's state machine has at most half of a query's time to itself. It may hang, and then the other members need the rest.
 const OWN_TIME_DIVISOR: u32 = 2;
 
 impl OperationsService {
-    /// Answers a client's query, and records outcome and duration.
+    /// Serves a client's query, and records outcome and duration.
     pub(crate) async fn timed_query(
         &self,
         request: QueryRequest,
         timeout: Option<Duration>,
     ) -> Result<QueryResponse, Status> {
-        let _in_flight = InFlight::within(&self.metrics.queries_in_flight, u64::MAX);
+        let _in_flight = InFlightCallGuard::try_acquire(&self.metrics.queries_in_flight, u64::MAX);
         let since = Instant::now();
         let result = self.route_query(&request, timeout).await;
         self.metrics.observe_query(&result, since.elapsed());
@@ -51,53 +51,53 @@ impl OperationsService {
         if arrival.soundness == Soundness::NoStateMachine {
             return own.await;
         }
-        let mut own_answer = None;
+        let mut own_response = None;
         if arrival.soundness.answers() {
             let other = async {
                 self.wait_for_own_machine(arrival.commit_index, until).await;
                 self.forward_query(request, until).await
             };
-            let answer = tokio::select! {
-                answer = &mut own => answer,
-                Forwarded::Answered(answer) = other => return answer,
+            let response = tokio::select! {
+                response = &mut own => response,
+                QueryForwardOutcome::Responded(response) = other => return response,
             };
-            // The state machine may have gone, or have turned out to differ, in the meantime.
-            if self.core.published().soundness.answers() && !answer.as_ref().is_err_and(is_busy) {
-                return answer;
+            // The state machine may have disconnected, or have turned out to be diverged, in the meantime.
+            if self.core.published().soundness.answers() && !response.as_ref().is_err_and(is_busy) {
+                return response;
             }
-            own_answer = Some(answer);
+            own_response = Some(response);
         }
         match self.forward_query(request, until).await {
-            Forwarded::Answered(answer) => answer,
-            Forwarded::Failed(status) => Err(status),
-            Forwarded::Unreachable if self.core.published().soundness == Soundness::Differs => {
+            QueryForwardOutcome::Responded(response) => response,
+            QueryForwardOutcome::Failed(status) => Err(status),
+            QueryForwardOutcome::Unreachable if self.core.published().soundness == Soundness::Differs => {
                 let message = "this node's state machine differs from the others, which it cannot reach; query another node";
                 Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message))
             }
-            Forwarded::Unreachable | Forwarded::NoSoundMember => match own_answer {
-                Some(answer) => answer,
+            QueryForwardOutcome::Unreachable | QueryForwardOutcome::NoHealthyMember => match own_response {
+                Some(response) => response,
                 None => own.await,
             },
         }
     }
 
-    /// Waits until other members should be asked too. That is after [`PATIENCE`] if this node's state machine lags behind `committed`. One
-    /// that has applied `committed` may be working on a slow query, and gets its whole share of the time.
+    /// Waits until other members should be queried too. That is after [`HEDGE_DELAY`] if this node's state machine lags behind `committed`.
+    /// A state machine that has applied `committed` may be working on a slow query, and gets its whole share of the time.
     async fn wait_for_own_machine(&self, committed: OperationIndex, until: Instant) {
         let own_time = until.saturating_duration_since(Instant::now()) / OWN_TIME_DIVISOR;
-        sleep(PATIENCE.min(own_time)).await;
+        sleep(HEDGE_DELAY.min(own_time)).await;
         let own = self.core.published();
         if own.soundness.answers() && own.replicator.progress.executed_index >= committed {
-            sleep(own_time.saturating_sub(PATIENCE)).await;
+            sleep(own_time.saturating_sub(HEDGE_DELAY)).await;
         }
     }
 
     /// Boxes the future of the forwarding, because it is large and few queries need it.
-    async fn forward_query(&self, request: &QueryRequest, until: Instant) -> Forwarded {
+    async fn forward_query(&self, request: &QueryRequest, until: Instant) -> QueryForwardOutcome {
         Box::pin(self.queries.forward(request, until)).await
     }
 
-    /// Answers a query that another member has forwarded.
+    /// Serves a query that another member has forwarded.
     pub(crate) async fn query_for_member(
         &self,
         request: &QueryRequest,
@@ -106,9 +106,9 @@ impl OperationsService {
         check(&request.query)?;
         let is_sound = || self.core.published().soundness.answers();
         if is_sound() {
-            let answer = self.query_executor(request, deadline(timeout)).await;
+            let response = self.query_executor(request, deadline(timeout)).await;
             if is_sound() {
-                return answer;
+                return response;
             }
         }
         let message = "this node has no sound state machine; query another node";
@@ -128,7 +128,7 @@ impl OperationsService {
                 index: index.0,
                 term: term.0,
             }),
-            Some(Err(refusal)) => Err(refusal::query(refusal)),
+            Some(Err(rejection)) => Err(rejection::query(rejection)),
             None => Err(error::status(
                 Code::Unavailable,
                 reason::STOPPING,

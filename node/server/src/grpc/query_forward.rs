@@ -1,6 +1,6 @@
-//! Passes a query to the other members, one after the other, until the state machine of one answers. They do not pass it on.
+//! Forwards a query to the other members, one after the other, until a state machine responds. They do not forward it again.
 //!
-//! A member is *sound* if its state machine may answer queries: see [`raftlog_core::Soundness`].
+//! A member is *healthy* if its state machine may serve queries: see [`raftlog_core::StateMachineHealth`].
 
 use std::time::Duration;
 
@@ -13,48 +13,53 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Status};
 
-use crate::grpc::{forward, refusal};
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
-use crate::peers::connections::Connections;
-use crate::telemetry::metrics::Metrics;
+use crate::grpc::{forward, rejection};
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
+use crate::peers::connections::PeerConnectionPool;
+use crate::telemetry::metrics::NodeMetrics;
 
-/// A member that is not the last to be asked gets half of the remaining time, so that the others can still answer if it is silent.
+/// Each member but the last gets half of the remaining time, so that the others can still be queried if it is unresponsive.
 const TIME_DIVISOR: u32 = 2;
 
 pub(crate) struct QueryForwarder {
-    core: Handle,
-    connections: Connections,
-    metrics: Metrics,
-    /// One permit for each query that is being forwarded. A member forwards at most as many queries as it answers itself.
+    core: NodeCoreHandle,
+    connections: PeerConnectionPool,
+    metrics: NodeMetrics,
+    /// One permit for each query that is being forwarded. A member forwards at most as many queries as it serves itself.
     slots: Semaphore,
 }
 
 /// The outcome of forwarding.
-pub(super) enum Forwarded {
-    /// A state machine has answered, or has refused the query itself.
-    Answered(Result<QueryResponse, Status>),
-    /// A sound member may exist, but it cannot answer now.
+pub(super) enum QueryForwardOutcome {
+    /// A state machine has returned a result, or has rejected the query itself.
+    Responded(Result<QueryResponse, Status>),
+    /// A healthy member may exist, but it cannot respond now.
     Failed(Status),
-    /// Too few members can be reached to tell whether one is sound.
+    /// Too few members can be reached to tell whether one is healthy.
     Unreachable,
-    NoSoundMember,
+    NoHealthyMember,
 }
 
 impl QueryForwarder {
     /// `timeout` limits connection attempts, and the time until a dead member is detected.
-    pub(crate) fn new(core: Handle, dialer: Dialer, timeout: Duration, metrics: Metrics) -> Self {
+    pub(crate) fn new(
+        core: NodeCoreHandle,
+        dialer: PeerDialer,
+        timeout: Duration,
+        metrics: NodeMetrics,
+    ) -> Self {
         Self {
             core,
-            connections: Connections::new(dialer, timeout),
+            connections: PeerConnectionPool::new(dialer, timeout),
             metrics,
             slots: Semaphore::new(QUERIES_MAX),
         }
     }
 
-    pub(super) async fn forward(&self, query: &QueryRequest, until: Instant) -> Forwarded {
+    pub(super) async fn forward(&self, query: &QueryRequest, until: Instant) -> QueryForwardOutcome {
         let Ok(_slot) = self.slots.try_acquire() else {
-            return Forwarded::Failed(refusal::backpressure());
+            return QueryForwardOutcome::Failed(rejection::backpressure());
         };
         let own = self.core.published();
         let leader = own.leader.as_ref().map(|leader| leader.member_id);
@@ -64,7 +69,8 @@ impl QueryForwarder {
             .iter()
             .filter(|member| member.id != own.member_id)
             .collect();
-        // Members are taken from the end, so the leader is asked first: it is alive, and would hand over if it were not sound.
+        // Members are taken from the end, so the leader is queried first: it is alive, and would transfer leadership if it were not
+        // healthy.
         others.sort_by_key(|member| Some(member.id) == leader);
         let mut failure = None;
         let mut unsound = vec![own.member_id];
@@ -75,33 +81,35 @@ impl QueryForwarder {
             } else {
                 left / TIME_DIVISOR
             };
-            let asked = timeout(limit, self.ask(&own, member, query, limit)).await;
-            match asked.unwrap_or_else(|_| Forwarded::Failed(late(member))) {
-                answered @ Forwarded::Answered(_) => {
+            let asked = timeout(limit, self.query_member(&own, member, query, limit)).await;
+            match asked.unwrap_or_else(|_| QueryForwardOutcome::Failed(timed_out(member))) {
+                answered @ QueryForwardOutcome::Responded(_) => {
                     self.metrics.queries_forwarded.inc();
                     return answered;
                 }
-                Forwarded::Failed(status) => failure = Some(status),
-                Forwarded::Unreachable => {}
-                Forwarded::NoSoundMember => unsound.push(member.id),
+                QueryForwardOutcome::Failed(status) => failure = Some(status),
+                QueryForwardOutcome::Unreachable => {}
+                QueryForwardOutcome::NoHealthyMember => unsound.push(member.id),
             }
         }
         match failure {
-            Some(status) => Forwarded::Failed(status),
-            None if own.configuration.is_quorum(|id| unsound.contains(&id)) => Forwarded::NoSoundMember,
-            None => Forwarded::Unreachable,
+            Some(status) => QueryForwardOutcome::Failed(status),
+            None if own.configuration.is_quorum(|id| unsound.contains(&id)) => {
+                QueryForwardOutcome::NoHealthyMember
+            }
+            None => QueryForwardOutcome::Unreachable,
         }
     }
 
-    async fn ask(
+    async fn query_member(
         &self,
         own: &raftlog_core::Status,
         member: &Member,
         query: &QueryRequest,
         limit: Duration,
-    ) -> Forwarded {
+    ) -> QueryForwardOutcome {
         let Some((channel, header)) = self.connections.for_call(own, member) else {
-            return Forwarded::Unreachable;
+            return QueryForwardOutcome::Unreachable;
         };
         let mut request = Request::new(ForwardQueryRequest {
             header: Some(header),
@@ -113,36 +121,38 @@ impl QueryForwarder {
             .as_ref()
             .is_err_and(|status| status.code() == Code::Unimplemented)
         {
-            // A member of version 0.3.0 answers as it would answer a client.
+            // A member of version 0.3.0 responds as it would to a client.
             let request = forward::request(query.clone(), own.node, member.id, Some(limit));
             answer = OperationsClient::new(channel).query(request).await;
         }
         let status = match answer {
-            Ok(response) => return Forwarded::Answered(Ok(response.into_inner())),
+            Ok(response) => return QueryForwardOutcome::Responded(Ok(response.into_inner())),
             Err(status) => status,
         };
         let for_client = || forward::failure(&member.peer_address, &status);
         match error::reason_of(&status).as_deref() {
             Some(reason::INVALID_QUERY | reason::OUT_OF_RANGE | reason::RESULT_TOO_LONG) => {
-                Forwarded::Answered(Err(for_client()))
+                QueryForwardOutcome::Responded(Err(for_client()))
             }
             Some(reason::BACKPRESSURE | reason::NO_LEADER | reason::NOT_EXECUTED) => {
-                Forwarded::Failed(for_client())
+                QueryForwardOutcome::Failed(for_client())
             }
-            Some(reason::NO_REPLICATOR) => Forwarded::NoSoundMember,
+            Some(reason::NO_REPLICATOR) => QueryForwardOutcome::NoHealthyMember,
             _ => {
-                // Another node may answer at its old address, and only a new connection resolves the name again.
+                // Another node may listen at the member's old address, and only a new connection resolves the name again.
                 self.connections.forget(member.id);
                 match status.code() {
-                    Code::Cancelled | Code::DeadlineExceeded => Forwarded::Failed(late(member)),
-                    _ => Forwarded::Unreachable,
+                    Code::Cancelled | Code::DeadlineExceeded => {
+                        QueryForwardOutcome::Failed(timed_out(member))
+                    }
+                    _ => QueryForwardOutcome::Unreachable,
                 }
             }
         }
     }
 }
 
-fn late(member: &Member) -> Status {
+fn timed_out(member: &Member) -> Status {
     let message = format!(
         "this node's state machine cannot answer, and node {} did not answer for it in time; query another node",
         member.node

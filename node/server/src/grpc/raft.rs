@@ -13,16 +13,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::grpc::operations::OperationsService;
-use crate::grpc::{deadline, refusal};
-use crate::handle::{Command, Handle};
-use crate::lifecycle::Lifecycle;
-use crate::peers::addresses::Addresses;
+use crate::grpc::{deadline, rejection};
+use crate::handle::{NodeCoreCommand, NodeCoreHandle};
+use crate::lifecycle::ShutdownTokens;
+use crate::peers::addresses::PeerAddressBook;
 use crate::peers::reach;
 use crate::peers::{header, snapshot_stream};
-use crate::replicator::comparison::Comparer;
-use crate::replicator::member_history::MemberHistory;
+use crate::replicator::comparison::DivergenceCheckTask;
+use crate::replicator::member_history::HistoryRequestRouter;
 use crate::telemetry::lines;
-use crate::telemetry::metrics::{Metrics, Reason};
+use crate::telemetry::metrics::{ErrorReasonLabel, NodeMetrics};
 use crate::wire;
 use raftlog_core::Input;
 
@@ -38,16 +38,16 @@ const LATER_REQUEST: &str = "a later request of the same member replaced this re
 
 #[derive(Clone)]
 pub(crate) struct RaftService {
-    pub(crate) core: Handle,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) metrics: Metrics,
-    pub(crate) lifecycle: Lifecycle,
+    pub(crate) core: NodeCoreHandle,
+    pub(crate) addresses: Arc<PeerAddressBook>,
+    pub(crate) metrics: NodeMetrics,
+    pub(crate) lifecycle: ShutdownTokens,
     /// Timeout of connections to a member that announces its addresses.
     pub(crate) timeout: Duration,
     /// One permit for each announcement that is being verified.
     pub(crate) verifications: Arc<Semaphore>,
-    pub(crate) history: Arc<MemberHistory>,
-    pub(crate) comparer: Arc<Comparer>,
+    pub(crate) history: Arc<HistoryRequestRouter>,
+    pub(crate) divergence_checker: Arc<DivergenceCheckTask>,
     pub(crate) operations: OperationsService,
 }
 
@@ -61,7 +61,7 @@ impl RaftService {
                 let reason = mismatch.reason().to_owned();
                 self.metrics
                     .messages_refused
-                    .get_or_create(&Reason { reason })
+                    .get_or_create(&ErrorReasonLabel { reason })
                     .inc();
                 Err(error::with_reason(mismatch.into(), reason::INVALID_REQUEST))
             }
@@ -82,10 +82,10 @@ impl RaftService {
         Ok(())
     }
 
-    fn malformed(&self, error: wire::Malformed) -> Status {
+    fn malformed(&self, error: wire::MalformedMessageError) -> Status {
         self.metrics
             .messages_refused
-            .get_or_create(&Reason {
+            .get_or_create(&ErrorReasonLabel {
                 reason: "MALFORMED".into(),
             })
             .inc();
@@ -93,7 +93,7 @@ impl RaftService {
     }
 
     /// A node that was added to a cluster learns of it from the leader's first message. Until it has stored its membership on disk, it
-    /// refuses the leader's messages, and the leader retries.
+    /// rejects the leader's messages, and the leader retries.
     async fn accept_invitation(&self, request: &v1::AppendEntriesRequest) -> Result<(), Status> {
         let own = self.core.published();
         if own.cluster_id.is_some() || request.bootstrap.is_empty() {
@@ -116,7 +116,7 @@ impl RaftService {
     }
 
     /// Passes a message to the core; returns its sender.
-    async fn take_append(&self, request: v1::AppendEntriesRequest) -> Result<MemberId, Status> {
+    async fn handle_append(&self, request: v1::AppendEntriesRequest) -> Result<MemberId, Status> {
         self.accept_invitation(&request).await?;
         let (from, to) = self.check(request.header.as_ref())?;
         let accepts = request
@@ -140,7 +140,7 @@ impl RaftService {
     }
 
     /// Passes a message of a leader's snapshot to the core. `leader` is the sender of the stream, once it is known.
-    async fn take_snapshot_part(
+    async fn handle_snapshot_part(
         &self,
         request: v1::InstallSnapshotRequest,
         leader: &mut Option<MemberId>,
@@ -148,7 +148,7 @@ impl RaftService {
     ) -> Result<(), Status> {
         let (from, to) = self.check(request.header.as_ref())?;
         if *leader.get_or_insert(from) != from {
-            return Err(refusal::invalid(MIXED_SENDERS));
+            return Err(rejection::invalid(MIXED_SENDERS));
         }
         let is_offer = matches!(request.part, Some(Part::Offer(_)));
         let bytes = snapshot_stream::data_bytes(&request);
@@ -162,7 +162,7 @@ impl RaftService {
                 message.term,
             );
             self.core
-                .command(Command::SnapshotStreamOpened {
+                .command(NodeCoreCommand::SnapshotStreamOpened {
                     member: from,
                     responses: responses.downgrade(),
                 })
@@ -173,7 +173,7 @@ impl RaftService {
         Ok(())
     }
 
-    async fn take_snapshot(
+    async fn receive_snapshot(
         self,
         mut requests: Streaming<v1::InstallSnapshotRequest>,
         responses: mpsc::Sender<Result<v1::InstallSnapshotResponse, Status>>,
@@ -186,19 +186,19 @@ impl RaftService {
                 request = requests.message() => request,
             };
             let taken = match request {
-                Ok(Some(request)) => self.take_snapshot_part(request, &mut leader, &responses).await,
+                Ok(Some(request)) => self.handle_snapshot_part(request, &mut leader, &responses).await,
                 Ok(None) => return,
                 Err(status) => Err(error::with_reason(status, reason::INVALID_REQUEST)),
             };
-            if let Err(refused) = taken {
+            if let Err(rejected) = taken {
                 // The error ends the stream. The leader may have disconnected.
-                let _ = responses.send(Err(refused)).await;
+                let _ = responses.send(Err(rejected)).await;
                 return;
             }
         }
     }
 
-    async fn take_appends(
+    async fn receive_appends(
         self,
         mut requests: Streaming<v1::AppendEntriesRequest>,
         responses: mpsc::Sender<Result<v1::AppendEntriesResponse, Status>>,
@@ -220,24 +220,24 @@ impl RaftService {
                         leader = Some(from);
                         let responses = responses.downgrade();
                         self.core
-                            .command(Command::AppendStreamOpened {
+                            .command(NodeCoreCommand::AppendStreamOpened {
                                 member: from,
                                 responses,
                             })
                             .await;
                     }
-                    self.take_append(request).await
+                    self.handle_append(request).await
                 }
                 Ok(None) => return,
                 Err(status) => Err(error::with_reason(status, reason::INVALID_REQUEST)),
             };
-            let refused = match taken {
+            let rejected = match taken {
                 Ok(from) if Some(from) == leader => continue,
-                Ok(_) => refusal::invalid(MIXED_SENDERS),
+                Ok(_) => rejection::invalid(MIXED_SENDERS),
                 Err(status) => status,
             };
             // The error ends the stream. The leader may have disconnected.
-            let _ = responses.send(Err(refused)).await;
+            let _ = responses.send(Err(rejected)).await;
             return;
         }
     }
@@ -259,9 +259,11 @@ impl Raft for RaftService {
         );
         let message =
             wire::request_vote_from_wire(from, to, &request).map_err(|error| self.malformed(error))?;
-        let (answer, vote) = oneshot::channel();
-        self.core.command(Command::RequestVote { message, answer }).await;
-        let vote = vote.await.map_err(|_| refusal::replaced(LATER_REQUEST))?;
+        let (reply_to, vote) = oneshot::channel();
+        self.core
+            .command(NodeCoreCommand::RequestVote { message, reply_to })
+            .await;
+        let vote = vote.await.map_err(|_| rejection::replaced(LATER_REQUEST))?;
         Ok(Response::new(vote))
     }
 
@@ -272,7 +274,7 @@ impl Raft for RaftService {
         request: Request<Streaming<v1::AppendEntriesRequest>>,
     ) -> Result<Response<Self::AppendEntriesStream>, Status> {
         let (responses, outgoing) = mpsc::channel(QUEUED_RESPONSES_MAX);
-        tokio::spawn(self.clone().take_appends(request.into_inner(), responses));
+        tokio::spawn(self.clone().receive_appends(request.into_inner(), responses));
         let mut response = Response::new(ReceiverStream::new(outgoing));
         response.metadata_mut().insert(wire::ACCEPTS_PACKED, 1.into());
         Ok(response)
@@ -285,7 +287,7 @@ impl Raft for RaftService {
         request: Request<Streaming<v1::InstallSnapshotRequest>>,
     ) -> Result<Response<Self::InstallSnapshotStream>, Status> {
         let (responses, outgoing) = mpsc::channel(QUEUED_RESPONSES_MAX);
-        tokio::spawn(self.clone().take_snapshot(request.into_inner(), responses));
+        tokio::spawn(self.clone().receive_snapshot(request.into_inner(), responses));
         Ok(Response::new(ReceiverStream::new(outgoing)))
     }
 
@@ -309,10 +311,12 @@ impl Raft for RaftService {
         let (from, to) = self.check(request.header.as_ref())?;
         let message =
             wire::compare_hash_from_wire(from, to, &request).map_err(|error| self.malformed(error))?;
-        let (answer, compared) = oneshot::channel();
-        self.core.command(Command::CompareHash { message, answer }).await;
-        // A member that does not hold the entry does not answer, and the caller times out.
-        let compared = compared.await.map_err(|_| refusal::replaced(LATER_REQUEST))?;
+        let (reply_to, compared) = oneshot::channel();
+        self.core
+            .command(NodeCoreCommand::CompareHash { message, reply_to })
+            .await;
+        // A member that does not hold the entry does not respond, and the caller times out.
+        let compared = compared.await.map_err(|_| rejection::replaced(LATER_REQUEST))?;
         Ok(Response::new(compared))
     }
 
@@ -322,7 +326,7 @@ impl Raft for RaftService {
     ) -> Result<Response<v1::HistoryAnswer>, Status> {
         let request = request.into_inner();
         self.check_listed(request.header.as_ref())?;
-        self.history.answer(request.question).await.map(Response::new)
+        self.history.respond(request.question).await.map(Response::new)
     }
 
     async fn read_results(
@@ -331,7 +335,7 @@ impl Raft for RaftService {
     ) -> Result<Response<v1::ReadResultsResponse>, Status> {
         let request = request.into_inner();
         self.check_listed(request.header.as_ref())?;
-        Ok(Response::new(self.comparer.answer(&request).await))
+        Ok(Response::new(self.divergence_checker.respond(&request).await))
     }
 
     async fn forward_query(
@@ -375,7 +379,7 @@ impl Raft for RaftService {
             )
             .await
             .map_err(|why| Status::failed_precondition(why.to_string()))?;
-            let wire::Announced {
+            let wire::AnnouncedAddresses {
                 peer_address,
                 client_address,
             } = announced;

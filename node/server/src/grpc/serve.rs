@@ -29,23 +29,23 @@ use tower::ServiceBuilder;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::consumers::{ConsumerRouter, ConsumersServer};
 use crate::grpc::erasures::ErasureService;
-use crate::grpc::health::Health;
+use crate::grpc::fast_path::GrpcFastPathLayer;
+use crate::grpc::health::GrpcHealthReporters;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::parked::OnlyListParked;
+use crate::grpc::parked::ListParkedServer;
 use crate::grpc::raft::RaftService;
-use crate::grpc::shortcut::ShortcutLayer;
-use crate::grpc::traced::Traced;
-use crate::http2::{self, Pool};
-use crate::relay::{Relay, RelayServer};
+use crate::grpc::traced::TracedGrpcService;
+use crate::http2::{self, FlowControlPool};
+use crate::relay::{LogReadRelay, ReadRelayServer};
 
-pub(crate) struct Services {
+pub(crate) struct NodeGrpcServices {
     pub(crate) operations: OperationsService,
     pub(crate) consumers: Arc<ConsumerRouter>,
     pub(crate) erasures: ErasureService,
     pub(crate) cluster: ClusterService,
     pub(crate) raft: RaftService,
-    pub(crate) relay: Relay,
-    pub(crate) health: Health,
+    pub(crate) relay: LogReadRelay,
+    pub(crate) health: GrpcHealthReporters,
     pub(crate) guard: AccessGuard,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Services {
 /// with it, that port serves `Operations`, `OperationLog`, `Consumers` and `Erasures`, and the port for peers serves Raft, Cluster, and
 /// the calls that other nodes forward. The port for clients also serves `api`.
 pub(crate) async fn serve(
-    services: Services,
+    services: NodeGrpcServices,
     api: Option<Api>,
     clients: BoundedListener,
     peers: Option<BoundedListener>,
@@ -65,23 +65,23 @@ pub(crate) async fn serve(
         &[OPERATIONS, OPERATION_LOG, CONSUMERS, ERASURES, RAFT, CLUSTER]
     };
     let shared = Arc::new(services.operations);
-    let port = Port {
+    let port = GrpcPortServer {
         guard: services.guard,
-        shortcut: ShortcutLayer {
+        fast_path: GrpcFastPathLayer {
             operations: Arc::clone(&shared),
-            consumers: Traced(ConsumersServer(services.consumers)),
+            consumers: TracedGrpcService(ConsumersServer(services.consumers)),
         },
-        pool: Pool(shared.metrics.leased_window_bytes.clone()),
+        pool: FlowControlPool(shared.metrics.leased_window_bytes.clone()),
         drain,
     };
-    let operations = Traced(limited(shared));
+    let operations = TracedGrpcService(operations_server(shared));
     let erasures = ErasuresServer::new(services.erasures)
         .accept_compressed(Gzip)
         .max_decoding_message_size(raftlog_proto::OPERATION_BYTES_MAX);
-    let router = base(&services.health.clients, names)?
+    let router = base_router(&services.health.clients, names)?
         .add_service(operations.clone())
         .add_service(erasures.clone())
-        .add_service(RelayServer::new(services.relay));
+        .add_service(ReadRelayServer::new(services.relay));
     let for_peers = |router: Routes| {
         let raft = RaftServer::new(services.raft.clone())
             .accept_compressed(Gzip)
@@ -95,16 +95,16 @@ pub(crate) async fn serve(
     match peers {
         None => port.run(for_peers(router), api, clients).await,
         Some(peers) => {
-            let second = for_peers(base(&services.health.peers, &[RAFT, CLUSTER])?);
+            let second = for_peers(base_router(&services.health.peers, &[RAFT, CLUSTER])?);
             let second = second.add_service(operations).add_service(erasures);
-            let router = router.add_service(OnlyListParked(ClusterServer::new(services.cluster.clone())));
+            let router = router.add_service(ListParkedServer(ClusterServer::new(services.cluster.clone())));
             tokio::join!(port.run(router, api, clients), port.run(second, None, peers));
         }
     }
     Ok(())
 }
 
-fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsService> {
+fn operations_server(operations: Arc<OperationsService>) -> OperationsServer<OperationsService> {
     OperationsServer::from_arc(operations)
         .accept_compressed(Gzip)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -112,7 +112,7 @@ fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsSer
 }
 
 /// A router with health and reflection, which lists the services `names`.
-fn base(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
+fn base_router(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
     let reflection = || {
         let reflection = Reflection::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -148,20 +148,20 @@ fn base(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
 }
 
 /// The layers and settings that the port for clients and the port for peers share.
-struct Port {
+struct GrpcPortServer {
     guard: AccessGuard,
-    shortcut: ShortcutLayer,
-    pool: Pool,
+    fast_path: GrpcFastPathLayer,
+    pool: FlowControlPool,
     drain: CancellationToken,
 }
 
-impl Port {
+impl GrpcPortServer {
     async fn run(&self, router: Routes, api: Option<Api>, listener: BoundedListener) {
         let service = ServiceBuilder::new()
             .layer(ApiLayer(api.clone()))
             .layer(OnlyGrpcLayer)
             .layer(AccessGuardLayer(self.guard.clone()))
-            .layer(self.shortcut.clone())
+            .layer(self.fast_path.clone())
             .service(router.prepare());
         let Self { pool, drain, .. } = self;
         let Some(api) = api else {

@@ -31,13 +31,13 @@ const METHODS: [&str; 14] = [
 
 /// A service whose [`METHODS`] are traced.
 #[derive(Clone)]
-pub(crate) struct Traced<S>(pub(crate) S);
+pub(crate) struct TracedGrpcService<S>(pub(crate) S);
 
-impl<S: NamedService> NamedService for Traced<S> {
+impl<S: NamedService> NamedService for TracedGrpcService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, E: 'static> Service<Request<Body>> for Traced<S>
+impl<S, E: 'static> Service<Request<Body>> for TracedGrpcService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = E, Future = BoxFuture<Response<Body>, E>>,
 {
@@ -54,7 +54,7 @@ where
             return self.0.call(request);
         };
         let call = raftlog_trace::scope(Some(span.context().clone()), self.0.call(request));
-        Box::pin(async move { Ok(ending(span, call.await?)) })
+        Box::pin(async move { Ok(end_with_response(span, call.await?)) })
     }
 }
 
@@ -78,7 +78,7 @@ fn start(request: &Request<Body>) -> Option<Span> {
 }
 
 /// Ends the span with the status of the call, which is in the headers after an early error, and otherwise in the trailers.
-fn ending(span: Span, response: Response<Body>) -> Response<Body> {
+fn end_with_response(span: Span, response: Response<Body>) -> Response<Body> {
     let mut span = Some(span);
     end(&mut span, response.headers());
     response.map(|body| {

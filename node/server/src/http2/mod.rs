@@ -29,9 +29,9 @@ use tower::Service;
 
 use crate::grpc::deadline;
 use crate::relay;
-pub(crate) use request::Demand;
-pub(crate) use windows::Pool;
-use windows::Windows;
+pub(crate) use request::FlowControlDemand;
+pub(crate) use windows::FlowControlPool;
+use windows::FlowControlWindows;
 
 /// Maximum number of concurrent calls on a connection. Watches, reads and pulls leave space for others.
 const STREAMS_MAX: u32 = relay::CALLS_MAX + PULLS_MAX + 128;
@@ -44,7 +44,7 @@ const NARROW_BYTES: u32 = 16 << 10;
 /// A connection reconsiders its windows at this interval.
 const PERIOD: Duration = Duration::from_secs(10);
 /// A client gets a ping after this many periods without a request.
-const QUIET_PERIODS_MAX: u32 = 2;
+const IDLE_PERIODS_MAX: u32 = 2;
 /// If this many requests arrive at once, they take much of a narrow window, and the connection asks for wider windows.
 const BURST: usize = 64;
 
@@ -52,7 +52,7 @@ const BURST: usize = 64;
 pub(crate) async fn serve<S>(
     mut connections: impl Stream<Item = InboundConnection> + Unpin,
     service: S,
-    pool: &Pool,
+    pool: &FlowControlPool,
     drain: &CancellationToken,
 ) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
@@ -74,8 +74,12 @@ pub(crate) async fn serve<S>(
     closed.recv().await;
 }
 
-async fn serve_connection<S>(socket: InboundConnection, mut service: S, pool: Pool, drain: CancellationToken)
-where
+async fn serve_connection<S>(
+    socket: InboundConnection,
+    mut service: S,
+    pool: FlowControlPool,
+    drain: CancellationToken,
+) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S::Future: Send + 'static,
 {
@@ -95,11 +99,12 @@ where
     let Some(Ok(mut connection)) = Box::pin(drain.run_until_cancelled(handshake)).await else {
         return;
     };
-    let demand = Arc::new(poll_fn(|context| Poll::Ready(Demand::new(context.waker().clone()))).await);
-    let mut windows = Windows::new(pool, Arc::clone(&demand));
-    let mut pings = Pings {
+    let demand =
+        Arc::new(poll_fn(|context| Poll::Ready(FlowControlDemand::new(context.waker().clone()))).await);
+    let mut windows = FlowControlWindows::new(pool, Arc::clone(&demand));
+    let mut pings = KeepalivePinger {
         frames: connection.ping_pong().expect("this is the first call"),
-        quiet_periods: 0,
+        idle_periods: 0,
         unanswered_for: None,
     };
     let mut periods = interval_at(Instant::now() + PERIOD, PERIOD);
@@ -113,17 +118,17 @@ where
                 Poll::Ready(Some(Ok((request, respond)))) => {
                     let mut request = request::with_body(request, &demand);
                     request.extensions_mut().insert(caller.clone());
-                    let timeout = deadline::given(request.headers());
+                    let timeout = deadline::client_timeout(request.headers());
                     tokio::spawn(response::send(service.call(request), timeout, respond));
                     accepted += 1;
-                    pings.quiet_periods = 0;
+                    pings.idle_periods = 0;
                     continue;
                 }
                 Poll::Ready(_) => return Poll::Ready(()),
                 Poll::Pending => {}
             }
             if std::mem::take(&mut accepted) >= BURST {
-                demand.ask_for_wider_windows();
+                demand.request_wider_windows();
             }
             if !is_draining && drained.as_mut().poll(context).is_ready() {
                 is_draining = true;
@@ -142,14 +147,14 @@ where
     .await;
 }
 
-/// Finds clients that have vanished.
-struct Pings {
+/// Detects dead clients with HTTP/2 pings.
+struct KeepalivePinger {
     frames: PingPong,
-    quiet_periods: u32,
+    idle_periods: u32,
     unanswered_for: Option<Duration>,
 }
 
-impl Pings {
+impl KeepalivePinger {
     /// Returns whether the client is still there.
     fn end_period(&mut self, has_read: bool, context: &mut Context<'_>) -> bool {
         if let Some(waited) = self.unanswered_for.take() {
@@ -159,11 +164,11 @@ impl Pings {
             self.unanswered_for = Some(waited + PERIOD);
             return waited + PERIOD < PING_ANSWER_MAX;
         }
-        self.quiet_periods = if has_read { 0 } else { self.quiet_periods + 1 };
-        if self.quiet_periods < QUIET_PERIODS_MAX {
+        self.idle_periods = if has_read { 0 } else { self.idle_periods + 1 };
+        if self.idle_periods < IDLE_PERIODS_MAX {
             return true;
         }
-        self.quiet_periods = 0;
+        self.idle_periods = 0;
         self.unanswered_for = Some(Duration::ZERO);
         self.frames.send_ping(Ping::opaque()).is_ok()
     }

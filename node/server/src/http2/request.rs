@@ -1,4 +1,4 @@
-//! The body of a request, and what the bodies of a connection ask of its windows.
+//! The body of a request, and the demand of a connection's bodies for flow control windows.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::NARROW_BYTES;
 /// The state by which the request bodies of a connection tell the connection's task which windows they need. A request has it in its
 /// extensions. A *period* is the time between two reviews of the windows.
 #[derive(Debug)]
-pub(crate) struct Demand {
+pub(crate) struct FlowControlDemand {
     connection: Waker,
     /// True if a narrow window would have slowed the client down in this period.
     pub(super) wants_wider: AtomicBool,
@@ -38,9 +38,9 @@ pub(crate) struct Demand {
 const WANTS_WIDER_BYTES: usize = NARROW_BYTES as usize / 2;
 
 /// Counts a body as waiting until it is dropped.
-pub(crate) struct Waiting<'a>(&'a Demand);
+pub(crate) struct BlockedBodyGuard<'a>(&'a FlowControlDemand);
 
-impl Demand {
+impl FlowControlDemand {
     pub(super) fn new(connection: Waker) -> Self {
         Self {
             connection,
@@ -52,7 +52,7 @@ impl Demand {
         }
     }
 
-    pub(super) fn ask_for_wider_windows(&self) {
+    pub(super) fn request_wider_windows(&self) {
         if !self.wants_wider.swap(true, Relaxed) {
             self.connection.wake_by_ref();
         }
@@ -60,25 +60,25 @@ impl Demand {
 
     /// Reports that a body is not read until the result is dropped. The connection then makes sure that the unread bytes do not keep other
     /// bodies from arriving.
-    pub(crate) fn wait(&self) -> Waiting<'_> {
+    pub(crate) fn wait(&self) -> BlockedBodyGuard<'_> {
         let waiting = self.waiting.fetch_add(1, Relaxed) + 1;
         if self.waiting_max.fetch_max(waiting, Relaxed) < waiting {
             self.connection.wake_by_ref();
         }
-        Waiting(self)
+        BlockedBodyGuard(self)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for BlockedBodyGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
     }
 }
 
-pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<Demand>) -> Request<Body> {
+pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<FlowControlDemand>) -> Request<Body> {
     let (mut head, stream) = request.into_parts();
     let length = head.headers.get(CONTENT_LENGTH);
-    let body = Incoming {
+    let body = Http2RequestBody {
         stream,
         demand: Arc::clone(demand),
         left: length.and_then(|length| length.to_str().ok()?.parse().ok()),
@@ -90,9 +90,9 @@ pub(super) fn with_body(request: Request<RecvStream>, demand: &Arc<Demand>) -> R
 }
 
 /// A body that fails unless the client has ended it. Its trailers are dropped.
-struct Incoming {
+struct Http2RequestBody {
     stream: RecvStream,
-    demand: Arc<Demand>,
+    demand: Arc<FlowControlDemand>,
     /// The rest of `Content-Length`, which h2 enforces.
     left: Option<u64>,
     /// The last frame counts against the windows until its reader asks for the next.
@@ -100,7 +100,7 @@ struct Incoming {
     narrowed: Option<Pin<Box<OwnedNotified>>>,
 }
 
-impl Incoming {
+impl Http2RequestBody {
     /// Works around h2, which announces released bytes once they are half of the window, and does not check again when the window shrinks.
     /// The client would wait for that announcement forever. Releasing 0 bytes makes h2 check again.
     fn announce_when_narrowed(&mut self, context: &mut Context<'_>) {
@@ -124,7 +124,7 @@ impl Incoming {
     }
 }
 
-impl http_body::Body for Incoming {
+impl http_body::Body for Http2RequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -139,12 +139,12 @@ impl http_body::Body for Incoming {
             self.announce_when_narrowed(context);
             return Poll::Pending;
         };
-        let Some(data) = data.transpose().map_err(broken)? else {
-            ready!(self.stream.poll_trailers(context)).map_err(broken)?;
+        let Some(data) = data.transpose().map_err(stream_error)? else {
+            ready!(self.stream.poll_trailers(context)).map_err(stream_error)?;
             return Poll::Ready(None);
         };
         if self.stream.flow_control().used_capacity() >= WANTS_WIDER_BYTES {
-            self.demand.ask_for_wider_windows();
+            self.demand.request_wider_windows();
         }
         self.demand.read.fetch_add(data.len(), Relaxed);
         self.unreleased = data.len();
@@ -161,7 +161,7 @@ impl http_body::Body for Incoming {
     }
 }
 
-impl Drop for Incoming {
+impl Drop for Http2RequestBody {
     /// Releases the last frame. Otherwise h2 would count it against the windows until the response has ended.
     fn drop(&mut self) {
         if self.unreleased > 0 {
@@ -170,7 +170,7 @@ impl Drop for Incoming {
     }
 }
 
-fn broken(error: h2::Error) -> Status {
+fn stream_error(error: h2::Error) -> Status {
     match error.reason() {
         Some(Reason::NO_ERROR) => Status::cancelled("the stream was reset"),
         _ => error.into(),

@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use raftlog_net::listener::InboundConnection;
 
-use super::{Demand, NARROW_BYTES};
+use super::{FlowControlDemand, NARROW_BYTES};
 use crate::peers::connect::STREAM_WINDOW_BYTES;
-use crate::telemetry::metrics::Level;
+use crate::telemetry::metrics::UnsignedGauge;
 
 /// The window of a connection without a grant. A stream may take 64 KiB of it before the client has read the settings.
 pub(super) const BASE_BYTES: u32 = 128 << 10;
@@ -29,35 +29,35 @@ const FEW_BLOCKED_MAX: u32 = 64;
 /// That part is the grant divided by this number, which is still enough for a long round trip.
 const BLOCKED_PARTS: u32 = 16;
 /// After blocked streams have gone, the client is assumed to use up at least this much of their space in each period.
-const FADING_BYTES: usize = 16 << 20;
+const DECAY_BYTES: usize = 16 << 20;
 
 /// The grants of a process: their sum, which is also a metric. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Pool(pub(crate) Level);
+pub(crate) struct FlowControlPool(pub(crate) UnsignedGauge);
 
 #[derive(Debug)]
-struct Grant {
+struct FlowControlGrant {
     bytes: u32,
     /// The pool to which the grant returns. It is `None` for other members, which are so few that they need no limit.
-    pool: Option<Pool>,
+    pool: Option<FlowControlPool>,
 }
 
-impl Pool {
-    fn grant(&self) -> Option<Grant> {
+impl FlowControlPool {
+    fn grant(&self) -> Option<FlowControlGrant> {
         let mut bytes = 0;
         let granted = self.0.inner().fetch_update(Relaxed, Relaxed, |granted| {
             bytes = (POOL_BYTES - u32::try_from(granted).ok()?) / POOL_PARTS;
             (bytes > NARROW_BYTES).then_some(granted + u64::from(bytes))
         });
         granted.ok()?;
-        Some(Grant {
+        Some(FlowControlGrant {
             bytes,
             pool: Some(self.clone()),
         })
     }
 }
 
-impl Drop for Grant {
+impl Drop for FlowControlGrant {
     fn drop(&mut self) {
         if let Some(pool) = &self.pool {
             pool.0.dec_by(self.bytes.into());
@@ -67,7 +67,7 @@ impl Drop for Grant {
 
 /// Whether a connection has blocked streams. `size` is their highest number since the connection last had none.
 #[derive(Debug, Clone, Copy)]
-enum Blocked {
+enum BlockedStreamsState {
     Absent,
     Waiting {
         size: u32,
@@ -79,7 +79,7 @@ enum Blocked {
     },
 }
 
-impl Blocked {
+impl BlockedStreamsState {
     fn size(self) -> u32 {
         match self {
             Self::Absent => 0,
@@ -89,11 +89,11 @@ impl Blocked {
 }
 
 #[derive(Debug)]
-pub(super) struct Windows {
-    pool: Pool,
-    demand: Arc<Demand>,
-    grant: Option<Grant>,
-    blocked: Blocked,
+pub(super) struct FlowControlWindows {
+    pool: FlowControlPool,
+    demand: Arc<FlowControlDemand>,
+    grant: Option<FlowControlGrant>,
+    blocked: BlockedStreamsState,
     /// The windows that h2 was given.
     stream: u32,
     connection: u32,
@@ -101,13 +101,13 @@ pub(super) struct Windows {
     is_narrowing: bool,
 }
 
-impl Windows {
-    pub(super) fn new(pool: Pool, demand: Arc<Demand>) -> Self {
+impl FlowControlWindows {
+    pub(super) fn new(pool: FlowControlPool, demand: Arc<FlowControlDemand>) -> Self {
         Self {
             pool,
             demand,
             grant: None,
-            blocked: Blocked::Absent,
+            blocked: BlockedStreamsState::Absent,
             stream: NARROW_BYTES,
             connection: BASE_BYTES,
             is_narrowing: true,
@@ -121,7 +121,7 @@ impl Windows {
         is_member: bool,
     ) -> bool {
         let (stream, whole) = self.wanted(is_member);
-        // h2 refuses settings until the client has acknowledged the previous ones, and has no other way to tell that.
+        // h2 rejects settings until the client has acknowledged the previous ones, and has no other way to tell that.
         let is_sent = (stream != self.stream || self.is_narrowing)
             && connection.set_initial_window_size(stream).is_ok();
         if is_sent {
@@ -144,12 +144,12 @@ impl Windows {
     fn wanted(&mut self, is_member: bool) -> (u32, u32) {
         self.observe_blocked();
         if is_member && self.grant.as_ref().is_none_or(|grant| grant.pool.is_some()) {
-            self.grant = Some(Grant {
+            self.grant = Some(FlowControlGrant {
                 bytes: STREAM_WINDOW_BYTES,
                 pool: None,
             });
         } else if self.grant.is_none()
-            && !matches!(self.blocked, Blocked::Waiting { .. })
+            && !matches!(self.blocked, BlockedStreamsState::Waiting { .. })
             && self.demand.wants_wider.load(Relaxed)
         {
             self.grant = self.pool.grant();
@@ -161,8 +161,8 @@ impl Windows {
             _ => 0,
         };
         let space = match self.blocked {
-            Blocked::Waiting { size } => self.space_for(size),
-            Blocked::Absent | Blocked::Gone { .. } => 0,
+            BlockedStreamsState::Waiting { size } => self.space_for(size),
+            BlockedStreamsState::Absent | BlockedStreamsState::Gone { .. } => 0,
         };
         (
             stream.max(NARROW_BYTES),
@@ -184,12 +184,12 @@ impl Windows {
         let waiting = number(self.demand.waiting_max.load(Relaxed));
         if waiting >= BLOCKED_MIN {
             let size = self.blocked.size().max(waiting);
-            self.blocked = Blocked::Waiting { size };
+            self.blocked = BlockedStreamsState::Waiting { size };
         }
         waiting
     }
 
-    /// Gives up what the connection has not needed in this period. Returns the number of bytes that were read in it.
+    /// Releases the window space that the connection has not needed in this period. Returns the number of bytes that were read in it.
     pub(super) fn end_period(&mut self) -> usize {
         let waiting = self.observe_blocked();
         let demand = &*self.demand;
@@ -200,16 +200,16 @@ impl Windows {
             return read;
         }
         let spare = match self.blocked {
-            Blocked::Absent => 0,
-            Blocked::Waiting { size } => self.space_for(size) as usize,
+            BlockedStreamsState::Absent => 0,
+            BlockedStreamsState::Waiting { size } => self.space_for(size) as usize,
             // Narrow streams could take minutes to use it up, so a period counts for some bytes in any case.
-            Blocked::Gone { spare, .. } => spare.saturating_sub(read.max(FADING_BYTES)),
+            BlockedStreamsState::Gone { spare, .. } => spare.saturating_sub(read.max(DECAY_BYTES)),
         };
         let size = self.blocked.size();
         self.blocked = if spare > 0 {
-            Blocked::Gone { size, spare }
+            BlockedStreamsState::Gone { size, spare }
         } else {
-            Blocked::Absent
+            BlockedStreamsState::Absent
         };
         if waiting == 0 && !wants_wider {
             self.grant.take_if(|grant| grant.pool.is_some());
@@ -231,15 +231,18 @@ mod tests {
     const NARROW: (u32, u32) = (NARROW_BYTES, BASE_BYTES);
     const WIDE: (u32, u32) = (4 << 20, BASE_BYTES + (8 << 20));
 
-    fn busy(pool: &Pool) -> Windows {
-        let windows = Windows::new(pool.clone(), Arc::new(Demand::new(Waker::noop().clone())));
-        windows.demand.ask_for_wider_windows();
+    fn busy(pool: &FlowControlPool) -> FlowControlWindows {
+        let windows = FlowControlWindows::new(
+            pool.clone(),
+            Arc::new(FlowControlDemand::new(Waker::noop().clone())),
+        );
+        windows.demand.request_wider_windows();
         windows
     }
 
     #[test]
     fn connection_is_wide_while_its_client_needs_that() {
-        let pool = Pool::default();
+        let pool = FlowControlPool::default();
         let mut windows = busy(&pool);
         for expected in [WIDE, WIDE, NARROW] {
             assert_eq!(windows.wanted(false), expected);
@@ -254,8 +257,8 @@ mod tests {
 
     #[test]
     fn grants_of_any_number_of_connections_fit_into_the_pool() {
-        let pool = Pool::default();
-        let mut all: Vec<Windows> = (0..1_000).map(|_| busy(&pool)).collect();
+        let pool = FlowControlPool::default();
+        let mut all: Vec<FlowControlWindows> = (0..1_000).map(|_| busy(&pool)).collect();
         let added: Vec<u32> = all.iter_mut().map(|it| it.wanted(false).1 - BASE_BYTES).collect();
         assert!(added.iter().sum::<u32>() <= 2 * POOL_BYTES);
         assert_eq!(added.iter().filter(|&&bytes| bytes >= 256 << 10).count(), 26);
@@ -266,7 +269,7 @@ mod tests {
 
     #[test]
     fn blocked_connection_has_smaller_streams_until_the_client_has_used_up_the_space_for_the_blocked() {
-        let mut windows = busy(&Pool::default());
+        let mut windows = busy(&FlowControlPool::default());
         let demand = Arc::clone(&windows.demand);
         let mut waiting = vec![demand.wait()];
         assert_eq!(windows.wanted(false), WIDE);
@@ -282,7 +285,7 @@ mod tests {
         let spare = (NARROW_BYTES, WIDE.1);
         for (read, expected) in [(1 << 30, blocked), (1 << 30, spare), (0, spare), (0, WIDE)] {
             demand.read.store(read, Relaxed);
-            demand.ask_for_wider_windows();
+            demand.request_wider_windows();
             windows.end_period();
             assert_eq!(windows.wanted(false), expected, "after {read} bytes");
         }

@@ -7,26 +7,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 
-use crate::peers::connect::Dialer;
+use crate::peers::connect::PeerDialer;
 use raftlog_core::Unreachable;
 
 /// Maximum length of the reason why a member cannot be reached.
-const WHY_CHARS_MAX: usize = 300;
+const REASON_CHARS_MAX: usize = 300;
 
 /// Shared by everything that connects to other members.
 #[derive(Debug, Default)]
-pub(crate) struct Addresses {
+pub(crate) struct PeerAddressBook {
     /// The addresses in this node's flag `--peer`, which may be newer than the configuration.
-    given: BTreeMap<NodeNumber, String>,
-    pub(crate) dialer: Dialer,
+    from_flags: BTreeMap<NodeNumber, String>,
+    pub(crate) dialer: PeerDialer,
     /// The latest leader that accepts the identities of clients with forwarded requests; 0 for none.
     accepts_identities: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<AddressBookState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    members: BTreeMap<MemberId, Known>,
+struct AddressBookState {
+    members: BTreeMap<MemberId, PeerReachability>,
     /// The latest configuration. A link or a lookup may still report a member that it does not list.
     configuration: Option<Configuration>,
     /// The members with a failure in the order of their node numbers, for the status.
@@ -34,20 +34,20 @@ struct State {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct PeerReachability {
     /// The address that the member has announced.
     announced: Option<String>,
     /// Why no connection to the member works.
-    connection: Option<Unreachable>,
+    connection_failure: Option<Unreachable>,
     /// Why the name in its address cannot be resolved.
-    name: Option<Unreachable>,
+    dns_failure: Option<Unreachable>,
 }
 
-impl Addresses {
-    /// `given` are the addresses of the flag `--peer`.
-    pub(crate) fn new(given: BTreeMap<NodeNumber, String>, dialer: Dialer) -> Self {
+impl PeerAddressBook {
+    /// `from_flags` are the addresses of the flag `--peer`.
+    pub(crate) fn new(from_flags: BTreeMap<NodeNumber, String>, dialer: PeerDialer) -> Self {
         Self {
-            given,
+            from_flags,
             dialer,
             accepts_identities: AtomicU64::new(0),
             state: Mutex::default(),
@@ -62,7 +62,7 @@ impl Addresses {
             .get(&member.id)
             .and_then(|known| known.announced.as_ref());
         let mut candidates = vec![member.peer_address.clone()];
-        for address in announced.into_iter().chain(self.given.get(&member.node)) {
+        for address in announced.into_iter().chain(self.from_flags.get(&member.node)) {
             if !candidates.contains(address) {
                 candidates.push(address.clone());
             }
@@ -91,19 +91,19 @@ impl Addresses {
 
     /// A member has responded, or nothing tries to reach it any more.
     pub(crate) fn clear(&self, id: MemberId) {
-        self.set(id, |known| known.connection = None);
+        self.set(id, |known| known.connection_failure = None);
     }
 
     /// No connection to a member works, for that reason.
     pub(crate) fn failed(&self, member: &Member, why: &str) {
         let failure = unreachable(member, why);
-        self.set(member.id, |known| known.connection = Some(failure));
+        self.set(member.id, |known| known.connection_failure = Some(failure));
     }
 
     /// The name in a member's address was resolved, or not.
     pub(crate) fn resolved(&self, member: &Member, result: anyhow::Result<()>) {
         let failure = result.err().map(|why| unreachable(member, &why.to_string()));
-        self.set(member.id, |known| known.name = failure);
+        self.set(member.id, |known| known.dns_failure = failure);
     }
 
     /// Forgets everything about members that left the cluster.
@@ -119,21 +119,22 @@ impl Addresses {
         Arc::clone(&self.state().unreachable)
     }
 
-    fn set(&self, id: MemberId, change: impl FnOnce(&mut Known)) {
+    fn set(&self, id: MemberId, change: impl FnOnce(&mut PeerReachability)) {
         let mut state = self.state();
         change(state.members.entry(id).or_default());
         state.publish();
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AddressBookState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl AddressBookState {
     fn publish(&mut self) {
         let failures = self.members.values();
-        let failures = failures.filter_map(|known| known.connection.as_ref().or(known.name.as_ref()));
+        let failures =
+            failures.filter_map(|known| known.connection_failure.as_ref().or(known.dns_failure.as_ref()));
         let mut unreachable: Vec<Unreachable> = failures.cloned().collect();
         if let Some(configuration) = &self.configuration {
             unreachable.retain(|failure| configuration.member(failure.member_id).is_some());
@@ -148,7 +149,7 @@ fn unreachable(member: &Member, why: &str) -> Unreachable {
         member_id: member.id,
         node: member.node,
         peer_address: member.peer_address.clone(),
-        why: raftlog_text::one_line(why, WHY_CHARS_MAX),
+        why: raftlog_text::one_line(why, REASON_CHARS_MAX),
     }
 }
 
@@ -169,8 +170,8 @@ mod tests {
 
     #[test]
     fn address_in_the_configuration_comes_before_announced_and_given_addresses() {
-        let given = [(1, "old1:1"), (2, "new2:1")].map(|(node, address)| (node, address.to_owned()));
-        let addresses = Addresses::new(given.into(), Dialer::default());
+        let from_flags = [(1, "old1:1"), (2, "new2:1")].map(|(node, address)| (node, address.to_owned()));
+        let addresses = PeerAddressBook::new(from_flags.into(), PeerDialer::default());
         addresses.announced(member(1).id, "announced1:1".to_owned());
         for (id, expected) in [
             (1, &["old1:1", "announced1:1"][..]),
@@ -185,7 +186,7 @@ mod tests {
 
     #[test]
     fn members_are_unreachable_until_they_respond_and_their_names_resolve() {
-        let addresses = Addresses::default();
+        let addresses = PeerAddressBook::default();
         let told = || -> Vec<String> {
             let unreachable = addresses.unreachable();
             let lines = unreachable

@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
-use crate::config::Config;
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
+use crate::config::NodeServerConfig;
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
 use crate::peers::reach::reach;
 use crate::wire;
 use raftlog_core::{Input, Role, Status};
@@ -25,26 +25,26 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Longest time until the next repetition.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
-/// A member gets this many timeouts to answer: it connects to this node and asks for its status, each within a timeout, and one more is left
-/// for the call itself.
+/// A member gets this many timeouts to respond: it connects to this node and requests its status, each within a timeout, and one more is
+/// left for the call itself.
 const TIMEOUTS_PER_CALL: u32 = 3;
 
 /// The task that announces this node's addresses.
-pub(crate) struct Announcer {
-    pub(crate) config: Arc<Config>,
-    pub(crate) core: Handle,
-    pub(crate) addresses: Arc<Addresses>,
+pub(crate) struct AddressAnnouncer {
+    pub(crate) config: Arc<NodeServerConfig>,
+    pub(crate) core: NodeCoreHandle,
+    pub(crate) addresses: Arc<PeerAddressBook>,
 }
 
-/// The answer of a member.
+/// The response of a member.
 enum AnnouncementOutcome {
     Accepted,
-    Refused(String),
+    Rejected(String),
     /// The member cannot be reached, or is of a version that does not know the call.
-    Unanswered,
+    NoResponse,
 }
 
-impl Announcer {
+impl AddressAnnouncer {
     /// Runs until the core ends.
     pub(crate) async fn run(self) {
         let mut watch = self.core.watch();
@@ -97,7 +97,7 @@ impl Announcer {
     }
 
     fn log_move(&self, listed: &Member) {
-        let Config {
+        let NodeServerConfig {
             node,
             peer_address,
             client_address,
@@ -112,7 +112,7 @@ impl Announcer {
     }
 
     /// Announces the addresses to all other members. Returns whether at least one of them has found this node there, or whether no other
-    /// voter exists. Each refusal is reported once.
+    /// voter exists. Each rejection is reported once.
     async fn announce(&self, status: &Status, reported: &mut BTreeMap<NodeNumber, String>) -> bool {
         let Some(cluster) = status.cluster_id else {
             return false;
@@ -129,15 +129,15 @@ impl Announcer {
             let member = member.clone();
             let timeout = self.config.election_timeout_min;
             calls.spawn(async move {
-                let answer = call(&core, &addresses, &member, request, timeout).await;
-                (member.node, answer)
+                let response = call(&core, &addresses, &member, request, timeout).await;
+                (member.node, response)
             });
         }
         let mut is_accepted = !others.iter().any(|member| member.voter);
-        while let Some(answer) = calls.join_next().await {
-            match answer {
+        while let Some(response) = calls.join_next().await {
+            match response {
                 Ok((_, AnnouncementOutcome::Accepted)) => is_accepted = true,
-                Ok((node, AnnouncementOutcome::Refused(why))) if reported.get(&node) != Some(&why) => {
+                Ok((node, AnnouncementOutcome::Rejected(why))) if reported.get(&node) != Some(&why) => {
                     let own = self.config.node;
                     tracing::warn!(
                         peer = node,
@@ -153,22 +153,22 @@ impl Announcer {
 }
 
 async fn call(
-    core: &Handle,
-    addresses: &Addresses,
+    core: &NodeCoreHandle,
+    addresses: &PeerAddressBook,
     member: &Member,
     request: v1::AnnounceAddressesRequest,
     timeout: Duration,
 ) -> AnnouncementOutcome {
     let Ok((channel, _)) = reach(core, addresses, member, timeout).await else {
-        return AnnouncementOutcome::Unanswered;
+        return AnnouncementOutcome::NoResponse;
     };
     let longest = timeout * TIMEOUTS_PER_CALL;
     let mut client = RaftClient::new(channel);
     match tokio::time::timeout(longest, client.announce_addresses(request)).await {
         Ok(Ok(_)) => AnnouncementOutcome::Accepted,
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-            AnnouncementOutcome::Refused(status.message().to_owned())
+            AnnouncementOutcome::Rejected(status.message().to_owned())
         }
-        Ok(Err(_)) | Err(_) => AnnouncementOutcome::Unanswered,
+        Ok(Err(_)) | Err(_) => AnnouncementOutcome::NoResponse,
     }
 }

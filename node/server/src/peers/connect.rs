@@ -20,11 +20,11 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Connects to other members of the cluster, with TLS if the settings say so.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Dialer {
+pub(crate) struct PeerDialer {
     security: TlsReloader,
 }
 
-impl Dialer {
+impl PeerDialer {
     pub(crate) fn new(security: TlsReloader) -> Self {
         Self { security }
     }
@@ -41,7 +41,7 @@ impl Dialer {
 
     /// Returns once a CA is not trusted any more that was trusted under `settings`. Connections from that time may lead to a server
     /// with a certificate of that CA, and have to be made again.
-    pub(crate) async fn distrusts(&self, mut settings: Arc<ActiveTlsSettings>) {
+    pub(crate) async fn wait_for_ca_removal(&self, mut settings: Arc<ActiveTlsSettings>) {
         loop {
             settings.replaced().await;
             let current = self.settings();
@@ -59,14 +59,14 @@ impl Dialer {
         connection.map(|connection| connection.channel)
     }
 
-    /// Like [`Dialer::connect`], and tells whether the name could not be resolved.
+    /// Like [`PeerDialer::connect`], and tells whether the name could not be resolved.
     pub(crate) async fn open(&self, address: &str, timeout: Duration) -> anyhow::Result<DialedChannel> {
         open(address, self.security.current().to_members().cloned(), timeout).await
     }
 
     /// The address in `url` if the connection to the replicator uses TLS, and otherwise `None`. It uses TLS if the URL begins with
     /// `https://`, if the replicator `requires` it, or if members use TLS and the replicator is on another host.
-    pub(crate) fn secured<'a>(&self, url: &'a str, requires: bool) -> Option<&'a str> {
+    pub(crate) fn tls_address<'a>(&self, url: &'a str, requires: bool) -> Option<&'a str> {
         url.strip_prefix("https://").or_else(|| {
             let address = url.strip_prefix("http://")?;
             let needs_tls = requires || self.uses_tls() && !is_loopback(host(address));
@@ -74,7 +74,7 @@ impl Dialer {
         })
     }
 
-    /// Connects to the replicator at `url`, see [`Dialer::secured`].
+    /// Connects to the replicator at `url`, see [`PeerDialer::tls_address`].
     pub(crate) async fn open_replicator(
         &self,
         url: &str,
@@ -85,7 +85,7 @@ impl Dialer {
         open(address, tls, timeout).await
     }
 
-    /// Like [`Dialer::open_replicator`], without HTTP/2.
+    /// Like [`PeerDialer::open_replicator`], without HTTP/2.
     pub(crate) async fn replicator_socket(
         &self,
         replicator: &str,
@@ -104,7 +104,7 @@ impl Dialer {
         url: &'a str,
         requires: bool,
     ) -> anyhow::Result<(&'a str, Option<TlsClient>)> {
-        let Some(address) = self.secured(url, requires) else {
+        let Some(address) = self.tls_address(url, requires) else {
             return Ok((url, None));
         };
         let settings = self.security.current();
@@ -156,7 +156,7 @@ fn settings(timeout: Duration) -> impl FnOnce(Endpoint) -> Endpoint {
 }
 
 /// The waits before a link connects again.
-pub(crate) const RECONNECTS: ExponentialBackoff =
+pub(crate) const RECONNECT_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Why a call failed. The text of a status itself has a dump of its source.

@@ -12,30 +12,30 @@ use raftlog_raft::membership::Member;
 use raftlog_tls::ActiveTlsSettings;
 use tonic::transport::Channel;
 
-use crate::peers::connect::{self, Dialer};
+use crate::peers::connect::{self, PeerDialer};
 
-pub(crate) struct Connections {
-    dialer: Dialer,
+pub(crate) struct PeerConnectionPool {
+    dialer: PeerDialer,
     timeout: Duration,
-    by_member: Mutex<BTreeMap<MemberId, Connection>>,
+    by_member: Mutex<BTreeMap<MemberId, PeerConnection>>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub(crate) struct PeerConnection {
     address: Arc<str>,
     settings: Arc<ActiveTlsSettings>,
     pub(crate) channel: Channel,
 }
 
-impl Connection {
+impl PeerConnection {
     pub(crate) fn uses_tls(&self) -> bool {
         self.settings.to_members().is_some()
     }
 }
 
-impl Connections {
+impl PeerConnectionPool {
     /// `timeout` limits connection attempts, and the time until a dead member is detected.
-    pub(crate) fn new(dialer: Dialer, timeout: Duration) -> Self {
+    pub(crate) fn new(dialer: PeerDialer, timeout: Duration) -> Self {
         Self {
             dialer,
             timeout,
@@ -44,12 +44,12 @@ impl Connections {
     }
 
     /// The connection to a member at that address. Of the others, only those that are `needed` stay.
-    pub(crate) fn to(
+    pub(crate) fn get_or_connect(
         &self,
         member: MemberId,
         address: &str,
         needed: impl Fn(MemberId) -> bool,
-    ) -> anyhow::Result<Connection> {
+    ) -> anyhow::Result<PeerConnection> {
         let settings = self.dialer.settings();
         let mut by_member = self.lock();
         by_member.retain(|&id, known| {
@@ -64,7 +64,7 @@ impl Connections {
             return Ok(known.clone());
         }
         let channel = connect::connect_lazy(address, &settings, self.timeout)?;
-        let connection = Connection {
+        let connection = PeerConnection {
             address: address.into(),
             settings,
             channel,
@@ -75,7 +75,9 @@ impl Connections {
     /// The channel and the header for a call of the service Raft, from the member with the status `own`.
     pub(crate) fn for_call(&self, own: &Status, member: &Member) -> Option<(Channel, Header)> {
         let is_listed = |id| own.configuration.member(id).is_some();
-        let connection = self.to(member.id, &member.peer_address, is_listed).ok()?;
+        let connection = self
+            .get_or_connect(member.id, &member.peer_address, is_listed)
+            .ok()?;
         let header = Header {
             cluster_id: own.cluster_id?.get(),
             from_member: own.member_id.get(),
@@ -90,7 +92,7 @@ impl Connections {
         self.lock().remove(&member);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Connection>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, PeerConnection>> {
         self.by_member.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

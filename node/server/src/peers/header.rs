@@ -1,4 +1,4 @@
-//! Checks the header of Raft messages, which carries the cluster ID and the IDs of sender and receiver; a mismatch is refused.
+//! Checks the header of Raft messages, which carries the cluster ID and the IDs of sender and receiver; a mismatch is rejected.
 
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 
 /// Why a message is not for this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mismatch {
+pub(crate) enum RaftHeaderMismatch {
     /// The message has no header, or an ID in it is 0.
     Missing,
     /// This node belongs to no cluster yet.
@@ -22,16 +22,16 @@ pub(crate) fn check(
     header: Option<&v1::Header>,
     cluster: Option<ClusterId>,
     own: MemberId,
-) -> Result<MemberId, Mismatch> {
-    let header = header.ok_or(Mismatch::Missing)?;
-    let from = MemberId::new(header.from_member).ok_or(Mismatch::Missing)?;
-    let to_cluster = ClusterId::new(header.cluster_id).ok_or(Mismatch::Missing)?;
-    let cluster = cluster.ok_or(Mismatch::Unformed)?;
+) -> Result<MemberId, RaftHeaderMismatch> {
+    let header = header.ok_or(RaftHeaderMismatch::Missing)?;
+    let from = MemberId::new(header.from_member).ok_or(RaftHeaderMismatch::Missing)?;
+    let to_cluster = ClusterId::new(header.cluster_id).ok_or(RaftHeaderMismatch::Missing)?;
+    let cluster = cluster.ok_or(RaftHeaderMismatch::Unformed)?;
     if to_cluster != cluster {
-        return Err(Mismatch::Cluster(cluster));
+        return Err(RaftHeaderMismatch::Cluster(cluster));
     }
     if header.to_member != own.get() || from == own {
-        return Err(Mismatch::Member(own));
+        return Err(RaftHeaderMismatch::Member(own));
     }
     Ok(from)
 }
@@ -43,7 +43,7 @@ pub(crate) fn inviting_cluster(header: Option<&v1::Header>, own: MemberId) -> Op
     ClusterId::new(header.cluster_id)
 }
 
-impl Mismatch {
+impl RaftHeaderMismatch {
     /// The reason in the error, and the label of the metric.
     pub(crate) fn reason(self) -> &'static str {
         match self {
@@ -55,19 +55,21 @@ impl Mismatch {
     }
 }
 
-impl From<Mismatch> for Status {
-    fn from(mismatch: Mismatch) -> Self {
+impl From<RaftHeaderMismatch> for Status {
+    fn from(mismatch: RaftHeaderMismatch) -> Self {
         let message = match mismatch {
-            Mismatch::Missing => {
+            RaftHeaderMismatch::Missing => {
                 return Self::invalid_argument(
                     "a Raft message must carry the cluster ID and the IDs of sender and receiver",
                 );
             }
-            Mismatch::Unformed => "this node does not belong to a cluster yet".to_owned(),
-            Mismatch::Cluster(cluster) => {
+            RaftHeaderMismatch::Unformed => "this node does not belong to a cluster yet".to_owned(),
+            RaftHeaderMismatch::Cluster(cluster) => {
                 format!("the message is for another cluster; this node belongs to cluster {cluster}")
             }
-            Mismatch::Member(own) => format!("the message is not for this node, which is member {own}"),
+            RaftHeaderMismatch::Member(own) => {
+                format!("the message is not for this node, which is member {own}")
+            }
         };
         error::status(Code::FailedPrecondition, mismatch.reason(), message)
     }
@@ -89,13 +91,17 @@ mod tests {
         };
         for (given, formed, expected) in [
             (Some(header(5, 1, 2)), true, Ok(MemberId::new(1).unwrap())),
-            (Some(header(6, 1, 2)), true, Err(Mismatch::Cluster(cluster))),
-            (Some(header(5, 1, 3)), true, Err(Mismatch::Member(own))),
-            (Some(header(5, 2, 2)), true, Err(Mismatch::Member(own))),
-            (Some(header(5, 1, 2)), false, Err(Mismatch::Unformed)),
-            (Some(header(0, 1, 2)), true, Err(Mismatch::Missing)),
-            (Some(header(5, 0, 2)), true, Err(Mismatch::Missing)),
-            (None, true, Err(Mismatch::Missing)),
+            (
+                Some(header(6, 1, 2)),
+                true,
+                Err(RaftHeaderMismatch::Cluster(cluster)),
+            ),
+            (Some(header(5, 1, 3)), true, Err(RaftHeaderMismatch::Member(own))),
+            (Some(header(5, 2, 2)), true, Err(RaftHeaderMismatch::Member(own))),
+            (Some(header(5, 1, 2)), false, Err(RaftHeaderMismatch::Unformed)),
+            (Some(header(0, 1, 2)), true, Err(RaftHeaderMismatch::Missing)),
+            (Some(header(5, 0, 2)), true, Err(RaftHeaderMismatch::Missing)),
+            (None, true, Err(RaftHeaderMismatch::Missing)),
         ] {
             assert_eq!(
                 check(given.as_ref(), formed.then_some(cluster), own),
@@ -107,9 +113,12 @@ mod tests {
 
     #[test]
     fn errors_carry_the_reason() {
-        let status = Status::from(Mismatch::Cluster(ClusterId::new(5).unwrap()));
+        let status = Status::from(RaftHeaderMismatch::Cluster(ClusterId::new(5).unwrap()));
         assert_eq!(status.code(), Code::FailedPrecondition);
         assert_eq!(error::reason_of(&status).as_deref(), Some(reason::WRONG_CLUSTER));
-        assert_eq!(Status::from(Mismatch::Missing).code(), Code::InvalidArgument);
+        assert_eq!(
+            Status::from(RaftHeaderMismatch::Missing).code(),
+            Code::InvalidArgument
+        );
     }
 }

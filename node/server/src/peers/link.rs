@@ -16,13 +16,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
-use crate::peers::calls::{CallResult, compare_hash, request_vote, timeout_now};
-use crate::peers::connect::RECONNECTS;
-use crate::peers::snapshot_stream::{self, SnapshotStream};
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
+use crate::peers::calls::{PeerRpcResult, compare_hash, request_vote, timeout_now};
+use crate::peers::connect::RECONNECT_BACKOFF;
+use crate::peers::snapshot_stream::{self, PeerSnapshotStream};
 use crate::peers::{header, reach};
-use crate::telemetry::metrics::{Metrics, Peer};
+use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
 use crate::wire;
 use raftlog_core::Input;
 
@@ -33,7 +33,7 @@ const CALLS_MAX: usize = 4;
 const IDLE_TIMEOUTS: u32 = 10;
 
 /// A message to a peer.
-pub(crate) enum Outgoing {
+pub(crate) enum OutgoingRaftRequest {
     AppendEntries(v1::AppendEntriesRequest),
     RequestVote(v1::RequestVoteRequest),
     TimeoutNow(v1::TimeoutNowRequest),
@@ -42,7 +42,7 @@ pub(crate) enum Outgoing {
 }
 
 /// How a connection ended.
-enum End {
+enum PeerDisconnectReason {
     /// There was nothing to send for a while, or the outbox dropped the link.
     Idle,
     /// The configuration lists the peer at another address now, or this node does not trust the peer's certificate any more. Messages in
@@ -53,28 +53,28 @@ enum End {
 }
 
 /// The task that sends messages to a peer.
-pub(super) struct Link {
+pub(super) struct PeerLinkTask {
     /// The peer when the link was created. Its address may have changed.
     pub(super) peer: Member,
     /// The peer as the configuration lists it.
     pub(super) listed: watch::Receiver<Member>,
-    pub(super) addresses: Arc<Addresses>,
-    pub(super) core: Handle,
-    pub(super) metrics: Metrics,
+    pub(super) addresses: Arc<PeerAddressBook>,
+    pub(super) core: NodeCoreHandle,
+    pub(super) metrics: NodeMetrics,
     /// Timeout of connection attempts, of opening streams, and of calls.
     pub(super) timeout: Duration,
 }
 
-impl Link {
+impl PeerLinkTask {
     /// Runs until the outbox drops the queue.
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Outgoing>) {
-        let mut backoff = RECONNECTS;
+    pub(super) async fn run(self, mut queue: mpsc::Receiver<OutgoingRaftRequest>) {
+        let mut backoff = RECONNECT_BACKOFF;
         loop {
             let stays_open = self.stays_open();
             let first = if stays_open {
                 None
             } else {
-                self.first(&mut queue).await
+                self.first_message(&mut queue).await
             };
             if first.is_none() && (!stays_open || queue.is_closed()) {
                 return;
@@ -91,16 +91,16 @@ impl Link {
                     }
                     tokio::select! {
                         end = self.connected(channel, first, &mut queue, &mut backoff) => end,
-                        () = self.moved(&listed.peer_address, &address) => End::Moved,
-                        () = dialer.distrusts(settings), if uses_tls => End::Moved,
+                        () = self.moved(&listed.peer_address, &address) => PeerDisconnectReason::Moved,
+                        () = dialer.wait_for_ca_removal(settings), if uses_tls => PeerDisconnectReason::Moved,
                     }
                 }
-                Err(why) => End::Broken(why.to_string()),
+                Err(why) => PeerDisconnectReason::Broken(why.to_string()),
             };
             let why = match end {
-                End::Idle => continue,
-                End::Moved => None,
-                End::Broken(why) => Some(why),
+                PeerDisconnectReason::Idle => continue,
+                PeerDisconnectReason::Moved => None,
+                PeerDisconnectReason::Broken(why) => Some(why),
             };
             // Queued messages were meant for the broken connection.
             while queue.try_recv().is_ok() {}
@@ -121,7 +121,10 @@ impl Link {
 
     /// Waits for the next message after a connection ended. If there is none for a while, nothing tries to reach the peer, so that it no
     /// longer counts as unreachable. Returns `None` only when the outbox has dropped the queue.
-    async fn first(&self, queue: &mut mpsc::Receiver<Outgoing>) -> Option<Outgoing> {
+    async fn first_message(
+        &self,
+        queue: &mut mpsc::Receiver<OutgoingRaftRequest>,
+    ) -> Option<OutgoingRaftRequest> {
         let soon = tokio::time::timeout(self.timeout * IDLE_TIMEOUTS, queue.recv()).await;
         if let Ok(message) = soon {
             return message;
@@ -153,36 +156,36 @@ impl Link {
         }
     }
 
-    fn label(&self) -> Peer {
-        Peer { node: self.peer.node }
+    fn label(&self) -> PeerLabel {
+        PeerLabel { node: self.peer.node }
     }
 
     async fn connected(
         &self,
         channel: Channel,
-        first: Option<Outgoing>,
-        queue: &mut mpsc::Receiver<Outgoing>,
+        first: Option<OutgoingRaftRequest>,
+        queue: &mut mpsc::Receiver<OutgoingRaftRequest>,
         backoff: &mut ExponentialBackoff,
-    ) -> End {
+    ) -> PeerDisconnectReason {
         let client = RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut stream = None;
         let mut calls = JoinSet::new();
         let mut snapshots =
-            SnapshotStream::new(self.peer.id, self.core.clone(), client.clone(), self.timeout);
+            PeerSnapshotStream::new(self.peer.id, self.core.clone(), client.clone(), self.timeout);
         let mut next = first;
         loop {
             match next.take() {
-                Some(Outgoing::AppendEntries(mut request)) => {
+                Some(OutgoingRaftRequest::AppendEntries(mut request)) => {
                     if stream.is_none() {
                         match self.open(client.clone()).await {
                             Ok(opened) => stream = Some(opened),
-                            Err(why) => return End::Broken(why.to_string()),
+                            Err(why) => return PeerDisconnectReason::Broken(why.to_string()),
                         }
                         request.bootstrap = self.bootstrap();
                     }
-                    let Some(AppendStream {
+                    let Some(PeerAppendStream {
                         requests,
                         responses,
                         accepts_packed,
@@ -194,21 +197,23 @@ impl Link {
                         wire::unpack(&mut request);
                     }
                     if let Err(why) = self.append(requests, responses, request, backoff).await {
-                        return End::Broken(why.to_string());
+                        return PeerDisconnectReason::Broken(why.to_string());
                     }
                 }
-                Some(Outgoing::InstallSnapshot(request)) => self.send_snapshot(&mut snapshots, request),
+                Some(OutgoingRaftRequest::InstallSnapshot(request)) => {
+                    self.send_snapshot(&mut snapshots, request)
+                }
                 Some(call) => self.start_call(&mut calls, client.clone(), &call),
                 None => {}
             }
             tokio::select! {
                 message = queue.recv() => match message {
                     Some(message) => next = Some(message),
-                    None => return End::Idle,
+                    None => return PeerDisconnectReason::Idle,
                 },
                 response = receive(&mut stream) => {
                     if let Err(why) = self.handle_response(response, backoff).await {
-                        return End::Broken(why.to_string());
+                        return PeerDisconnectReason::Broken(why.to_string());
                     }
                 }
                 Some(call) = calls.join_next() => match call {
@@ -218,15 +223,15 @@ impl Link {
                             self.core.input(input).await;
                         }
                     }
-                    Ok(Err(why)) => return End::Broken(why.to_string()),
-                    Err(error) => return End::Broken(error.to_string()),
+                    Ok(Err(why)) => return PeerDisconnectReason::Broken(why.to_string()),
+                    Err(error) => return PeerDisconnectReason::Broken(error.to_string()),
                 },
-                () = tokio::time::sleep(self.timeout * IDLE_TIMEOUTS), if !self.stays_open() => return End::Idle,
+                () = tokio::time::sleep(self.timeout * IDLE_TIMEOUTS), if !self.stays_open() => return PeerDisconnectReason::Idle,
             }
         }
     }
 
-    fn send_snapshot(&self, snapshots: &mut SnapshotStream, request: v1::InstallSnapshotRequest) {
+    fn send_snapshot(&self, snapshots: &mut PeerSnapshotStream, request: v1::InstallSnapshotRequest) {
         let bytes = snapshot_stream::data_bytes(&request);
         if snapshots.send(request) {
             self.metrics
@@ -239,15 +244,20 @@ impl Link {
     }
 
     /// Starts a unary call, or drops it if too many are in progress.
-    fn start_call(&self, calls: &mut JoinSet<CallResult>, client: RaftClient<Channel>, call: &Outgoing) {
+    fn start_call(
+        &self,
+        calls: &mut JoinSet<PeerRpcResult>,
+        client: RaftClient<Channel>,
+        call: &OutgoingRaftRequest,
+    ) {
         match *call {
-            Outgoing::RequestVote(request) if calls.len() < CALLS_MAX => {
+            OutgoingRaftRequest::RequestVote(request) if calls.len() < CALLS_MAX => {
                 calls.spawn(request_vote(client, request, self.timeout));
             }
-            Outgoing::CompareHash(request) if calls.len() < CALLS_MAX => {
+            OutgoingRaftRequest::CompareHash(request) if calls.len() < CALLS_MAX => {
                 calls.spawn(compare_hash(client, request, self.timeout));
             }
-            Outgoing::TimeoutNow(request) if calls.len() < CALLS_MAX => {
+            OutgoingRaftRequest::TimeoutNow(request) if calls.len() < CALLS_MAX => {
                 calls.spawn(timeout_now(client, request, self.timeout));
             }
             _ => {
@@ -263,11 +273,11 @@ impl Link {
         bootstrap.map_or_else(Vec::new, |bootstrap| wire::members_to_wire(bootstrap.members()))
     }
 
-    async fn open(&self, mut client: RaftClient<Channel>) -> anyhow::Result<AppendStream> {
+    async fn open(&self, mut client: RaftClient<Channel>) -> anyhow::Result<PeerAppendStream> {
         let (requests, outgoing) = mpsc::channel(1);
         let opening = client.append_entries(Request::new(ReceiverStream::new(outgoing)));
         match tokio::time::timeout(self.timeout, opening).await {
-            Ok(Ok(response)) => Ok(AppendStream {
+            Ok(Ok(response)) => Ok(PeerAppendStream {
                 requests,
                 accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
                 responses: response.into_inner(),
@@ -318,7 +328,7 @@ impl Link {
     }
 }
 
-struct AppendStream {
+struct PeerAppendStream {
     requests: mpsc::Sender<v1::AppendEntriesRequest>,
     responses: Streaming<v1::AppendEntriesResponse>,
     /// The follower's version reads `packed_operations`.
@@ -327,7 +337,7 @@ struct AppendStream {
 
 /// The next response; waits forever without a stream.
 async fn receive(
-    stream: &mut Option<AppendStream>,
+    stream: &mut Option<PeerAppendStream>,
 ) -> Result<Option<v1::AppendEntriesResponse>, tonic::Status> {
     match stream {
         Some(stream) => stream.responses.message().await,

@@ -5,16 +5,16 @@
 //! serves the link to the replicator and forwarding.
 //!
 //! `reach` finds a peer that may have moved, at one of its `addresses`. `announce` tells the others where this node has moved to, and
-//! `look_up` prepares for an outage of DNS.
+//! `dns_refresh` prepares for an outage of DNS.
 
 pub(crate) mod addresses;
 pub(crate) mod announce;
 mod calls;
 pub(crate) mod connect;
 pub(crate) mod connections;
+pub(crate) mod dns_refresh;
 pub(crate) mod header;
 pub(crate) mod link;
-pub(crate) mod look_up;
 pub(crate) mod outbox;
 pub(crate) mod reach;
 pub(crate) mod snapshot_stream;

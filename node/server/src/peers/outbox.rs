@@ -8,10 +8,10 @@ use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{Configuration, Member};
 use tokio::sync::{mpsc, watch};
 
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
-use crate::peers::link::{Link, Outgoing};
-use crate::telemetry::metrics::{Metrics, Peer};
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
+use crate::peers::link::{OutgoingRaftRequest, PeerLinkTask};
+use crate::telemetry::metrics::{NodeMetrics, PeerLabel};
 use raftlog_core::Unreachable;
 
 /// Maximum number of messages queued for a peer. The node bounds the bytes of entries in flight; this bounds the rest.
@@ -19,7 +19,7 @@ const QUEUED_MESSAGES_MAX: usize = 256;
 
 /// The result of sending a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sent {
+pub(crate) enum PeerSendOutcome {
     /// The message is queued, or its receiver is not a member.
     Queued,
     /// The queue was full, for the first time since it had space: the node must be notified.
@@ -29,28 +29,33 @@ pub(crate) enum Sent {
     DroppedAgain,
 }
 
-struct PeerQueue {
+struct PeerSendQueue {
     /// The peer as the configuration lists it, for the link.
     peer: watch::Sender<Member>,
-    messages: mpsc::Sender<Outgoing>,
+    messages: mpsc::Sender<OutgoingRaftRequest>,
     full: bool,
 }
 
 /// The queues to all peers to which a message was sent.
-pub(crate) struct Outbox {
-    queues: BTreeMap<MemberId, PeerQueue>,
+pub(crate) struct PeerOutbox {
+    queues: BTreeMap<MemberId, PeerSendQueue>,
     configuration: Arc<Configuration>,
     /// Members that only the previous configuration lists still receive messages, so that they learn of their removal.
     previous: Arc<Configuration>,
-    addresses: Arc<Addresses>,
-    core: Handle,
-    metrics: Metrics,
+    addresses: Arc<PeerAddressBook>,
+    core: NodeCoreHandle,
+    metrics: NodeMetrics,
     /// Timeout of connection attempts and calls: the minimum election timeout.
     timeout: Duration,
 }
 
-impl Outbox {
-    pub(crate) fn new(core: Handle, addresses: Arc<Addresses>, metrics: Metrics, timeout: Duration) -> Self {
+impl PeerOutbox {
+    pub(crate) fn new(
+        core: NodeCoreHandle,
+        addresses: Arc<PeerAddressBook>,
+        metrics: NodeMetrics,
+        timeout: Duration,
+    ) -> Self {
         Self {
             queues: BTreeMap::new(),
             configuration: Arc::default(),
@@ -111,10 +116,10 @@ impl Outbox {
         }
     }
 
-    fn start_link(&self, peer: &Member) -> PeerQueue {
+    fn start_link(&self, peer: &Member) -> PeerSendQueue {
         let (messages, queued) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let (listed, listed_watch) = watch::channel(peer.clone());
-        let link = Link {
+        let link = PeerLinkTask {
             peer: peer.clone(),
             listed: listed_watch,
             addresses: Arc::clone(&self.addresses),
@@ -122,9 +127,9 @@ impl Outbox {
             metrics: self.metrics.clone(),
             timeout: self.timeout,
         };
-        // The task ends by itself after its `PeerQueue` is dropped.
+        // The task ends by itself after its `PeerSendQueue` is dropped.
         tokio::spawn(link.run(queued));
-        PeerQueue {
+        PeerSendQueue {
             peer: listed,
             messages,
             full: false,
@@ -137,28 +142,31 @@ impl Outbox {
     }
 
     /// Queues a message, or drops it if the queue is full.
-    pub(crate) fn send(&mut self, to: MemberId, message: Outgoing) -> Sent {
+    pub(crate) fn send(&mut self, to: MemberId, message: OutgoingRaftRequest) -> PeerSendOutcome {
         if !self.queues.contains_key(&to) {
             let listed = peer_in(&self.configuration, &self.previous, to);
             let Some(queue) = listed.map(|peer| self.start_link(&peer)) else {
-                return Sent::Queued;
+                return PeerSendOutcome::Queued;
             };
             self.queues.insert(to, queue);
         }
         let Some(queue) = self.queues.get_mut(&to) else {
-            return Sent::Queued;
+            return PeerSendOutcome::Queued;
         };
         if queue.messages.try_send(message).is_ok() {
             queue.full = false;
-            return Sent::Queued;
+            return PeerSendOutcome::Queued;
         }
         let node = queue.peer.borrow().node;
-        self.metrics.messages_dropped.get_or_create(&Peer { node }).inc();
+        self.metrics
+            .messages_dropped
+            .get_or_create(&PeerLabel { node })
+            .inc();
         if queue.full {
-            return Sent::DroppedAgain;
+            return PeerSendOutcome::DroppedAgain;
         }
         queue.full = true;
-        Sent::Dropped
+        PeerSendOutcome::Dropped
     }
 }
 
@@ -202,13 +210,13 @@ mod tests {
     async fn removed_member_receives_messages_until_the_next_configuration() {
         let (commands, _core) = mpsc::channel(100);
         let (_publisher, published) = watch::channel(Arc::new(follower()));
-        let core = Handle::new(commands, published, VolumeMonitor::default());
-        let metrics = Metrics::default();
-        let mut outbox = Outbox::new(core, Arc::default(), metrics, Duration::from_secs(1));
+        let core = NodeCoreHandle::new(commands, published, VolumeMonitor::default());
+        let metrics = NodeMetrics::default();
+        let mut outbox = PeerOutbox::new(core, Arc::default(), metrics, Duration::from_secs(1));
         let mut queues_after = |configuration: &Arc<Configuration>| -> Vec<u64> {
             outbox.set_configuration(configuration);
             for id in 1..=4 {
-                let message = Outgoing::TimeoutNow(v1::TimeoutNowRequest::default());
+                let message = OutgoingRaftRequest::TimeoutNow(v1::TimeoutNowRequest::default());
                 outbox.send(MemberId::new(id).unwrap(), message);
             }
             outbox.queues.keys().map(|id| id.get()).collect()

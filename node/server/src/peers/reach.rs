@@ -12,10 +12,10 @@ use raftlog_raft::membership::{Configuration, Member};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
-use crate::peers::connect::Dialer;
-use crate::wire::Announced;
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
+use crate::peers::connect::PeerDialer;
+use crate::wire::AnnouncedAddresses;
 use raftlog_core::Status;
 
 /// An address is tried alone for a quarter of the timeout. Then the next address is tried as well.
@@ -23,8 +23,8 @@ const HEAD_START_PART: u32 = 4;
 
 /// Connects to a member. Returns the connection and the address.
 pub(crate) async fn reach(
-    core: &Handle,
-    addresses: &Addresses,
+    core: &NodeCoreHandle,
+    addresses: &PeerAddressBook,
     member: &Member,
     timeout: Duration,
 ) -> anyhow::Result<(Channel, String)> {
@@ -48,8 +48,8 @@ pub(crate) async fn reach(
 
 /// Tries all addresses. Returns the first connection to the member, and its address.
 async fn find_first(
-    core: &Handle,
-    dialer: &Dialer,
+    core: &NodeCoreHandle,
+    dialer: &PeerDialer,
     member: &Member,
     candidates: Vec<String>,
     timeout: Duration,
@@ -81,8 +81,8 @@ async fn find_first(
 }
 
 async fn find(
-    core: &Handle,
-    dialer: &Dialer,
+    core: &NodeCoreHandle,
+    dialer: &PeerDialer,
     member: &Member,
     address: &str,
     timeout: Duration,
@@ -93,12 +93,12 @@ async fn find(
     Ok(connection)
 }
 
-/// Looks for a member at the addresses that it announces. The error says why they are refused.
+/// Looks for a member at the addresses that it announces. The error says why they are rejected.
 pub(crate) async fn verify(
-    core: &Handle,
-    dialer: &Dialer,
+    core: &NodeCoreHandle,
+    dialer: &PeerDialer,
     member: &Member,
-    announced: &Announced,
+    announced: &AnnouncedAddresses,
     timeout: Duration,
 ) -> anyhow::Result<()> {
     let (before, now) = tokio::join!(
@@ -106,17 +106,17 @@ pub(crate) async fn verify(
         status_at(dialer, &announced.peer_address, timeout)
     );
     let now = now.map_err(|why| anyhow!("it cannot be reached at {}: {why}", announced.peer_address))?;
-    judge(before.ok().as_ref(), &now, &core.published(), member, announced)
+    check_announcement(before.ok().as_ref(), &now, &core.published(), member, announced)
 }
 
-/// Whether to accept the addresses that a member announces. `before` is the status of the process at the listed address, if one answers, and
-/// `now` that at the announced address.
-fn judge(
+/// Whether to accept the addresses that a member announces. `before` is the status of the process at the listed address, if one responds,
+/// and `now` that at the announced address.
+fn check_announcement(
     before: Option<&v1::NodeStatus>,
     now: &v1::NodeStatus,
     own: &Status,
     member: &Member,
-    announced: &Announced,
+    announced: &AnnouncedAddresses,
 ) -> anyhow::Result<()> {
     let address = &announced.peer_address;
     // A copy that runs an earlier version does not stop by itself.
@@ -174,7 +174,7 @@ fn has_old_data(found: &v1::NodeStatus, configuration: &Configuration, member: &
 
 /// The status of the node at an address.
 pub(crate) async fn status_at(
-    dialer: &Dialer,
+    dialer: &PeerDialer,
     address: &str,
     timeout: Duration,
 ) -> anyhow::Result<v1::NodeStatus> {
@@ -237,7 +237,7 @@ mod tests {
             client_address: "clients:2".to_owned(),
             ..v1::NodeStatus::default()
         };
-        let announced = Announced {
+        let announced = AnnouncedAddresses {
             peer_address: "new:1".to_owned(),
             client_address: "clients:2".to_owned(),
         };
@@ -256,7 +256,7 @@ mod tests {
             ("another member", None, &advertising(3, "new:1"), false),
             ("a process that was not started there", None, &unmoved, false),
         ] {
-            let judged = judge(before, now, &own, &member("old:1"), &announced);
+            let judged = check_announcement(before, now, &own, &member("old:1"), &announced);
             assert_eq!(judged.is_ok(), accepted, "{case}: {judged:?}");
         }
     }
@@ -275,7 +275,7 @@ mod tests {
             ("demo-1.demo-peers.shop.svc:5003", true),
             ("host:5002", true),
         ] {
-            let announced = Announced {
+            let announced = AnnouncedAddresses {
                 peer_address: address.to_owned(),
                 client_address: String::new(),
             };
@@ -285,7 +285,7 @@ mod tests {
                 ..v1::NodeStatus::default()
             };
             let listed = member("demo-1.demo-peers.shop.svc:5002");
-            let judged = judge(None, &now, &own, &listed, &announced);
+            let judged = check_announcement(None, &now, &own, &listed, &announced);
             assert_eq!(judged.is_ok(), accepted, "{address}: {judged:?}");
         }
     }

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use crate::handle::Handle;
+use crate::handle::NodeCoreHandle;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::Input;
@@ -30,9 +30,9 @@ pub(crate) fn data_bytes(request: &v1::InstallSnapshotRequest) -> u64 {
 }
 
 /// Sends snapshots to a peer over one connection.
-pub(crate) struct SnapshotStream {
+pub(crate) struct PeerSnapshotStream {
     peer: MemberId,
-    core: Handle,
+    core: NodeCoreHandle,
     timeout: Duration,
     client: RaftClient<Channel>,
     requests: Option<mpsc::Sender<v1::InstallSnapshotRequest>>,
@@ -40,9 +40,14 @@ pub(crate) struct SnapshotStream {
     tasks: JoinSet<()>,
 }
 
-impl SnapshotStream {
+impl PeerSnapshotStream {
     /// Uses the connection of `client`. Opening a stream may take at most `timeout`.
-    pub(crate) fn new(peer: MemberId, core: Handle, client: RaftClient<Channel>, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        peer: MemberId,
+        core: NodeCoreHandle,
+        client: RaftClient<Channel>,
+        timeout: Duration,
+    ) -> Self {
         Self {
             peer,
             core,
@@ -69,7 +74,7 @@ impl SnapshotStream {
         while self.tasks.try_join_next().is_some() {}
         let (requests, outgoing) = mpsc::channel(QUEUED_MESSAGES_MAX);
         self.requests = Some(requests);
-        let receiver = Receiver {
+        let receiver = SnapshotResponseReader {
             peer: self.peer,
             core: self.core.clone(),
         };
@@ -79,12 +84,12 @@ impl SnapshotStream {
 }
 
 /// Receives the responses of the peer.
-struct Receiver {
+struct SnapshotResponseReader {
     peer: MemberId,
-    core: Handle,
+    core: NodeCoreHandle,
 }
 
-impl Receiver {
+impl SnapshotResponseReader {
     async fn run(
         self,
         client: RaftClient<Channel>,

@@ -10,11 +10,11 @@ use std::path::Path;
 
 use raftlog_storage::{FileDisk, OpenError, quarantine};
 
-use crate::confirm::{Confirmation, confirm};
-use crate::flags::RecoverFlags;
-use history::{Check, MovedHistory};
+use crate::confirm::{UserConfirmation, confirm};
+use crate::flags::NodeRecoverArgs;
+use history::{HistoryCompleteness, MovedHistoryReport};
 use raftlog_core::{MemberIdentity, OfflineMember};
-use replicator::{Contents, ReplicatorDirectory};
+use replicator::{ReplicatorDirectory, ReplicatorDirectoryContents};
 
 /// The node was not recovered.
 pub(crate) enum RecoverError {
@@ -35,7 +35,7 @@ impl From<io::Error> for RecoverError {
     }
 }
 
-pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
+pub(crate) fn recover(flags: &NodeRecoverArgs) -> Result<(), RecoverError> {
     if !flags.as_single_voter {
         let why =
             "recover makes this node the only voter of a new cluster: confirm that with --as-single-voter";
@@ -58,7 +58,7 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
     let moved = member
         .as_ref()
         .ok()
-        .and_then(|member| MovedHistory::of(member, contents));
+        .and_then(|member| MovedHistoryReport::of(member, contents));
     if let Some(file) = &flags.report
         && (member.is_ok() || replicator.is_some())
     {
@@ -71,7 +71,7 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
     if let Some(node) = flags.id {
         member.take_place_of(node)?;
     }
-    if let Some(Contents::Held(held)) = contents
+    if let Some(ReplicatorDirectoryContents::Log(held)) = contents
         && held.node != member.node()
     {
         return Err(RecoverError::Failed(format!(
@@ -86,11 +86,11 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
 
 /// Each step can be repeated after an interruption.
 fn report_and_recover(
-    flags: &RecoverFlags,
+    flags: &NodeRecoverArgs,
     disk: &mut FileDisk,
     member: &OfflineMember,
     replicator: Option<&ReplicatorDirectory>,
-    moved: Option<MovedHistory>,
+    moved: Option<MovedHistoryReport>,
 ) -> Result<(), RecoverError> {
     let directory = &flags.data_dir;
     let mut stdout = io::stdout();
@@ -112,7 +112,7 @@ fn report_and_recover(
         }
         return Ok(());
     }
-    let has_gap = moved.is_some_and(|moved| matches!(moved.check, Check::Gap(_)));
+    let has_gap = moved.is_some_and(|moved| matches!(moved.check, HistoryCompleteness::Gap(_)));
     if has_gap && !flags.accept_gap {
         return Err(RecoverError::Failed(format!(
             "{} was left as it is, because the history has a gap: give the directory and the --id of another member's replicator, \
@@ -146,7 +146,7 @@ fn write_report(
     file: &Path,
     member: Option<&OfflineMember>,
     replicator: Option<&ReplicatorDirectory>,
-    moved: Option<MovedHistory>,
+    moved: Option<MovedHistoryReport>,
 ) -> Result<(), RecoverError> {
     let mut report = match member {
         Some(member) => serde_json::json!({
@@ -189,9 +189,9 @@ fn ask_for_confirmation(directory: &Path) -> Result<(), RecoverError> {
     let cancelled =
         |why: &str| RecoverError::Usage(format!("{} was left as it is: {why}", directory.display()));
     match confirm()? {
-        Confirmation::Yes => Ok(()),
-        Confirmation::No => Err(cancelled("the answer was not 'yes'")),
-        Confirmation::NoTerminal => Err(cancelled(
+        UserConfirmation::Yes => Ok(()),
+        UserConfirmation::No => Err(cancelled("the answer was not 'yes'")),
+        UserConfirmation::NoTerminal => Err(cancelled(
             "there is no terminal to ask on; give --yes to do what is described above",
         )),
     }

@@ -20,33 +20,33 @@ const LISTED_CHUNKS_MAX: usize = 16;
 
 pub(super) struct ReplicatorDirectory {
     path: PathBuf,
-    pub(super) contents: Contents,
+    pub(super) contents: ReplicatorDirectoryContents,
     /// Holds the lock.
     _disk: FileDisk,
 }
 
-pub(super) enum Contents {
+pub(super) enum ReplicatorDirectoryContents {
     Empty,
     Unreadable(String),
-    Held(Held),
+    Log(ReplicatorLogSummary),
 }
 
 /// The committed operations of a replicator.
-pub(super) struct Held {
+pub(super) struct ReplicatorLogSummary {
     pub(super) node: NodeNumber,
     cluster: ClusterId,
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) damaged: Vec<ChunkRange>,
-    pub(super) fit: Fit,
+    pub(super) continuity: ReplicatorLogContinuity,
 }
 
 /// How the operations of a replicator relate to the log of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(super) enum ReplicatorLogContinuity {
     /// The log continues them.
     Continued,
-    /// The log continues those up to here, and the replicator has to give up the others.
+    /// The log continues the operations up to here, and the replicator has to discard the others.
     Until(OperationPosition),
     /// They end before the log begins.
     TooShort,
@@ -70,7 +70,8 @@ impl ReplicatorDirectory {
         let contents = read(path, &mut disk, member);
         Ok(Self {
             path: path.to_owned(),
-            contents: contents.unwrap_or_else(|error| Contents::Unreadable(error.to_string())),
+            contents: contents
+                .unwrap_or_else(|error| ReplicatorDirectoryContents::Unreadable(error.to_string())),
             _disk: disk,
         })
     }
@@ -90,13 +91,13 @@ impl ReplicatorDirectory {
         fork::forget(&self.path)?;
         let move_all = || quarantine::begin(&self.path, &recovered.member).map(drop);
         let held = match &self.contents {
-            Contents::Empty => return Ok(()),
-            Contents::Unreadable(_) => return move_all(),
-            Contents::Held(held) => held,
+            ReplicatorDirectoryContents::Empty => return Ok(()),
+            ReplicatorDirectoryContents::Unreadable(_) => return move_all(),
+            ReplicatorDirectoryContents::Log(held) => held,
         };
-        match held.fit {
-            Fit::Continued => Ok(()),
-            Fit::Until(position) => {
+        match held.continuity {
+            ReplicatorLogContinuity::Continued => Ok(()),
+            ReplicatorLogContinuity::Until(position) => {
                 let fork = HistoryForkPoint {
                     cluster: recovered.cluster,
                     index: position.index,
@@ -104,18 +105,18 @@ impl ReplicatorDirectory {
                 };
                 fork::record(&self.path, held.cluster, fork)
             }
-            Fit::TooShort | Fit::Unrelated => move_all(),
+            ReplicatorLogContinuity::TooShort | ReplicatorLogContinuity::Unrelated => move_all(),
         }
     }
 
     pub(super) fn add_to(&self, report: &mut Value) {
         match &self.contents {
-            Contents::Empty => report["replicator"] = json!("empty"),
-            Contents::Unreadable(error) => {
+            ReplicatorDirectoryContents::Empty => report["replicator"] = json!("empty"),
+            ReplicatorDirectoryContents::Unreadable(error) => {
                 report["replicator"] = json!("unreadable");
                 report["replicator_error"] = json!(error);
             }
-            Contents::Held(held) => {
+            ReplicatorDirectoryContents::Log(held) => {
                 report["replicator"] = json!("read");
                 report["replicator_node"] = json!(held.node);
                 report["replicator_cluster_id"] = json!(held.cluster.to_string());
@@ -136,9 +137,11 @@ impl fmt::Display for ReplicatorDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Replicator: {} ", self.path.display())?;
         let held = match &self.contents {
-            Contents::Held(held) if held.first <= held.last => held,
-            Contents::Empty | Contents::Held(_) => return write!(f, "holds no operations."),
-            Contents::Unreadable(error) => return write!(f, "cannot be read: {error}."),
+            ReplicatorDirectoryContents::Log(held) if held.first <= held.last => held,
+            ReplicatorDirectoryContents::Empty | ReplicatorDirectoryContents::Log(_) => {
+                return write!(f, "holds no operations.");
+            }
+            ReplicatorDirectoryContents::Unreadable(error) => return write!(f, "cannot be read: {error}."),
         };
         write!(
             f,
@@ -157,44 +160,48 @@ impl fmt::Display for ReplicatorDirectory {
     }
 }
 
-fn read(path: &Path, disk: &mut FileDisk, member: Option<&OfflineMember>) -> anyhow::Result<Contents> {
+fn read(
+    path: &Path,
+    disk: &mut FileDisk,
+    member: Option<&OfflineMember>,
+) -> anyhow::Result<ReplicatorDirectoryContents> {
     anyhow::ensure!(
         !fork::is_interrupted(path)?,
         "the replicator has yet to move files after a recovery; start it once, and stop it when it serves"
     );
     let Some(mut history) = OfflineHistory::open(disk)? else {
-        return Ok(Contents::Empty);
+        return Ok(ReplicatorDirectoryContents::Empty);
     };
     let damaged = history.damaged_chunks()?;
-    let fit = match member {
-        Some(member) => fit(&mut history, &damaged, member)?,
-        None => Fit::Unrelated,
+    let continuity = match member {
+        Some(member) => check_continuity(&mut history, &damaged, member)?,
+        None => ReplicatorLogContinuity::Unrelated,
     };
-    Ok(Contents::Held(Held {
+    Ok(ReplicatorDirectoryContents::Log(ReplicatorLogSummary {
         node: history.node,
         cluster: history.cluster,
         first: history.base() + 1,
         last: history.commit(),
         damaged,
-        fit,
+        continuity,
     }))
 }
 
-fn fit(
+fn check_continuity(
     history: &mut OfflineHistory<'_>,
     damaged: &[ChunkRange],
     member: &OfflineMember,
-) -> Result<Fit, OfflineHistoryError> {
+) -> Result<ReplicatorLogContinuity, OfflineHistoryError> {
     let is_same_cluster = [member.old_cluster(), member.identity().cluster].contains(&history.cluster);
     let before_log = member.before_log.operation_index;
     if is_same_cluster && history.commit() < before_log {
-        return Ok(Fit::TooShort);
+        return Ok(ReplicatorLogContinuity::TooShort);
     }
     let joint = history.position(before_log)?.map(|found| found.position);
     let differs = joint.is_some_and(|joint| joint.running_hash != member.before_log.running_hash);
     if differs || history.base() > before_log || is_after_erasure(member.identity().cluster, history.cluster)
     {
-        return Ok(Fit::Unrelated);
+        return Ok(ReplicatorLogContinuity::Unrelated);
     }
     let end = history.position(history.commit().min(member.operations))?;
     // Within one cluster, two logs are equal up to an operation that has the same term in both.
@@ -203,9 +210,9 @@ fn fit(
         .filter(|end| is_same_cluster && member.term_of(end.index).is_none_or(|term| term == end.term));
     let log_replaces_damage = damaged.iter().any(|chunk| chunk.first > before_log);
     Ok(match (shared_end, joint) {
-        (_, Some(joint)) if log_replaces_damage => Fit::Until(joint),
-        (Some(end), _) if end.index == history.commit() => Fit::Continued,
-        (Some(position), _) | (None, Some(position)) => Fit::Until(position),
-        (None, None) => Fit::Unrelated,
+        (_, Some(joint)) if log_replaces_damage => ReplicatorLogContinuity::Until(joint),
+        (Some(end), _) if end.index == history.commit() => ReplicatorLogContinuity::Continued,
+        (Some(position), _) | (None, Some(position)) => ReplicatorLogContinuity::Until(position),
+        (None, None) => ReplicatorLogContinuity::Unrelated,
     })
 }

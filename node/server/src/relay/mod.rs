@@ -1,6 +1,6 @@
 //! Serves `OperationLog` on the node's port for clients, by relaying its calls to the node's own replicator.
 //!
-//! The replicator trusts its node, so callers of [`Relay`] must have checked the request, which gives them its [`Sight`]. The
+//! The replicator trusts its node, so callers of [`LogReadRelay`] must have checked the request, which gives them its [`ReadVisibility`]. The
 //! replicator's slots and budgets apply to relayed calls as to its own. The node has slots too, because the replicator frees its slot when
 //! it has sent everything, and does not see the connections of the node's clients. `pump` bounds the memory of each call, `upstream` has
 //! the connections, and `service` is the gRPC side.
@@ -28,24 +28,24 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::{Code, Status};
 
-use crate::handle::Handle;
-use crate::lifecycle::Lifecycle;
-use pump::Pump;
-pub(crate) use service::RelayServer;
-pub(crate) use upstream::Upstream;
-use upstream::{Lane, ResponseBody};
+use crate::handle::NodeCoreHandle;
+use crate::lifecycle::ShutdownTokens;
+use pump::RelayResponsePump;
+pub(crate) use service::ReadRelayServer;
+pub(crate) use upstream::ReplicatorUpstream;
+use upstream::{RelayFlowControlLane, UpstreamResponseBody};
 
 /// Slots for calls of any kind.
 const COMMON_SLOTS: u32 = 4_096;
 /// The number of all slots.
 pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + StreamLimiter::RESERVED;
-/// This many calls at a time use [`Lane::Wide`].
+/// This many calls at a time use [`RelayFlowControlLane::Wide`].
 const WIDE_MAX: usize = 64;
 /// The budget only measures the buffered bytes. It is larger than the flow control windows of all calls together, which are the real limit.
 const BUDGET_BYTES: usize = 256 << 20;
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ReadRelayMetrics {
         /// Clients that watch or read operations through this node
         connected: Gauge = "raftlog_node_watchers",
         /// Watches and reads that this node refused because it had too many; its replicator counts its own refusals
@@ -55,29 +55,29 @@ raftlog_metrics::declare! {
     }
 }
 
-/// The relay. Clones share it.
+/// Relays the reads and watches of clients to this node's replicator. Clones share its state.
 #[derive(Clone)]
-pub(crate) struct Relay {
-    upstream: Upstream,
+pub(crate) struct LogReadRelay {
+    upstream: ReplicatorUpstream,
     slots: Arc<StreamLimiter>,
     wide: Arc<Semaphore>,
     budget: Arc<MemoryBudget>,
-    metrics: Metrics,
-    core: Handle,
+    metrics: ReadRelayMetrics,
+    core: NodeCoreHandle,
     guard: AccessGuard,
-    lifecycle: Lifecycle,
+    lifecycle: ShutdownTokens,
 }
 
-impl Relay {
+impl LogReadRelay {
     /// `connections_max` is the limit of the port.
     pub(crate) fn new(
-        upstream: Upstream,
-        core: Handle,
+        upstream: ReplicatorUpstream,
+        core: NodeCoreHandle,
         guard: AccessGuard,
-        lifecycle: Lifecycle,
+        lifecycle: ShutdownTokens,
         connections_max: usize,
     ) -> Self {
-        let metrics = Metrics::default();
+        let metrics = ReadRelayMetrics::default();
         Self {
             upstream,
             slots: StreamLimiter::new(
@@ -118,26 +118,26 @@ impl Relay {
 
     async fn log_status(
         &self,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         request: GetLogStatusRequest,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
-        let mut answer = self
+        let mut response = self
             .call(
                 "GetLogStatus",
-                sight,
+                visibility,
                 ClientFairnessKey::default(),
-                Lane::Wide,
+                RelayFlowControlLane::Wide,
                 &request,
                 timeout,
             )
             .await?;
         // The response is far smaller than the flow control window. No bytes are released, so that window limits what is read here.
         let mut bytes = Vec::new();
-        while let Some(data) = answer.data().await? {
+        while let Some(data) = response.data().await? {
             bytes.extend_from_slice(&data);
         }
-        let trailers = answer.trailers().await?;
+        let trailers = response.trailers().await?;
         if let Some(status) = Status::from_header_map(&trailers).filter(|status| status.code() != Code::Ok) {
             return Err(status);
         }
@@ -150,35 +150,41 @@ impl Relay {
     pub(crate) async fn stream(
         &self,
         method: &str,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         slot: &Arc<StreamSlot>,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
     ) -> Result<Body, Status> {
         let wide = Arc::clone(&self.wide).try_acquire_owned().ok();
-        let lane = if wide.is_some() { Lane::Wide } else { Lane::Narrow };
-        let answer = self
-            .call(method, sight, slot.client(), lane, request, timeout)
+        let lane = if wide.is_some() {
+            RelayFlowControlLane::Wide
+        } else {
+            RelayFlowControlLane::Narrow
+        };
+        let response = self
+            .call(method, visibility, slot.client(), lane, request, timeout)
             .await?;
-        let (outlet, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
+        let (writer, body) = PacedBodyWriter::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
-        slot.spawn(Pump::new(outlet, &self.budget, wide).run(answer, async move {
-            drain.cancelled().await;
-            stopping()
-        }));
+        slot.spawn(
+            RelayResponsePump::new(writer, &self.budget, wide).run(response, async move {
+                drain.cancelled().await;
+                stopping()
+            }),
+        );
         Ok(Body::new(body))
     }
 
     async fn call(
         &self,
         method: &str,
-        sight: ReadVisibility,
+        visibility: ReadVisibility,
         client: ClientFairnessKey,
-        lane: Lane,
+        lane: RelayFlowControlLane,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
-    ) -> Result<ResponseBody, Status> {
-        let method = match sight {
+    ) -> Result<UpstreamResponseBody, Status> {
+        let method = match visibility {
             ReadVisibility::Full => method,
             ReadVisibility::Limited => &format!("{LIMITED}{method}"),
             ReadVisibility::LimitedToOne => LIMITED_READ_ONE,
@@ -195,7 +201,7 @@ impl Relay {
         let encoded = request.encode_to_vec();
         let message = [&prefix(encoded.len())[..], &encoded].concat();
         tokio::select! {
-            answer = self.upstream.call(lane, method, metadata, message.into()) => answer,
+            response = self.upstream.call(lane, method, metadata, message.into()) => response,
             () = self.lifecycle.drain.cancelled() => Err(stopping()),
         }
     }

@@ -11,10 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-use super::upstream::ResponseBody;
+use super::upstream::UpstreamResponseBody;
 
 /// A relayed call.
-pub(super) struct Pump {
+pub(super) struct RelayResponsePump {
     outlet: PacedBodyWriter,
     /// Bytes that are not passed on yet.
     received: Vec<u8>,
@@ -24,7 +24,7 @@ pub(super) struct Pump {
     _wide: Option<OwnedSemaphorePermit>,
 }
 
-impl Pump {
+impl RelayResponsePump {
     pub(super) fn new(
         outlet: PacedBodyWriter,
         budget: &Arc<MemoryBudget>,
@@ -40,16 +40,20 @@ impl Pump {
     }
 
     /// Runs until the client has the whole response, or has gone, which cancels the call at the replicator. `stopping` ends it early.
-    pub(super) async fn run(mut self, answer: ResponseBody, stopping: impl Future<Output = Status>) {
+    pub(super) async fn run(
+        mut self,
+        response: UpstreamResponseBody,
+        stopping: impl Future<Output = Status>,
+    ) {
         let closed = self.outlet.closed();
         let relaying = async {
             let ended = tokio::select! {
-                ended = self.copy(answer) => ended,
+                ended = self.copy(response) => ended,
                 status = stopping => Err(status),
             };
             if !self.received.is_empty() {
                 self.outlet.ready().await;
-                self.pass_on();
+                self.forward();
             }
             match ended {
                 Ok(trailers) => self.outlet.complete(Some(trailers)),
@@ -64,30 +68,30 @@ impl Pump {
     }
 
     /// Passes data on until the replicator ends the call, and returns its trailers.
-    async fn copy(&mut self, mut answer: ResponseBody) -> Result<HeaderMap, Status> {
+    async fn copy(&mut self, mut response: UpstreamResponseBody) -> Result<HeaderMap, Status> {
         // The size of the piece that the client's connection has taken, and not written yet.
         let mut unwritten = 0;
         loop {
             tokio::select! {
                 biased;
-                data = answer.data() => {
-                    let Some(data) = data? else { return answer.trailers().await };
+                data = response.data() => {
+                    let Some(data) = data? else { return response.trailers().await };
                     // This always succeeds, because the budget is larger than the windows of all calls together.
                     self.share.try_grow(data.len());
                     self.received.extend_from_slice(&data);
                 }
                 () = self.outlet.ready(), if unwritten > 0 || !self.received.is_empty() => {
-                    answer.release(unwritten);
+                    response.release(unwritten);
                     unwritten = self.received.len();
                     if unwritten > 0 {
-                        self.pass_on();
+                        self.forward();
                     }
                 }
             }
         }
     }
 
-    fn pass_on(&mut self) {
+    fn forward(&mut self) {
         let share = std::mem::replace(&mut self.share, self.budget.share());
         self.outlet.send(std::mem::take(&mut self.received), Some(share));
     }

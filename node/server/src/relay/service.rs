@@ -20,7 +20,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 use tonic::{Code, Request, Response, Status};
 
-use super::Relay;
+use super::LogReadRelay;
 use crate::grpc::{callers, forward};
 
 /// Maximum size of a request. The longest valid request has about 17 KiB.
@@ -28,20 +28,20 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// The generated server, with the bodies that the replicator has encoded.
 #[derive(Clone)]
-pub(crate) struct RelayServer(OperationLogServer<Relay>);
+pub(crate) struct ReadRelayServer(OperationLogServer<LogReadRelay>);
 
-impl RelayServer {
-    pub(crate) fn new(relay: Relay) -> Self {
+impl ReadRelayServer {
+    pub(crate) fn new(relay: LogReadRelay) -> Self {
         let server = OperationLogServer::new(relay).accept_compressed(Gzip);
         Self(server.max_decoding_message_size(REQUEST_BYTES_MAX))
     }
 }
 
-impl NamedService for RelayServer {
+impl NamedService for ReadRelayServer {
     const NAME: &'static str = SERVICE_NAME;
 }
 
-impl Service<http::Request<Body>> for RelayServer {
+impl Service<http::Request<Body>> for ReadRelayServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -52,8 +52,8 @@ impl Service<http::Request<Body>> for RelayServer {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        if let Err(refused) = admit(&request) {
-            return Box::pin(async move { Ok(refused.into_http()) });
+        if let Err(rejected) = admit(&request) {
+            return Box::pin(async move { Ok(rejected.into_http()) });
         }
         let answering = self.0.call(request);
         Box::pin(async move { answering.await.map(attach_body) })
@@ -73,7 +73,7 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
     callers::admit_connection(request.extensions(), request.headers())
 }
 
-impl Relay {
+impl LogReadRelay {
     fn slot_of<M>(&self, kind: StreamSlotKind, request: &Request<M>) -> Result<Arc<StreamSlot>, Status> {
         let address = CallerConnection::of(request.extensions()).and_then(CallerConnection::address);
         self.slot(
@@ -89,29 +89,29 @@ fn timeout<M>(request: &Request<M>) -> Option<&http::HeaderValue> {
 }
 
 #[tonic::async_trait]
-impl OperationLog for Relay {
+impl OperationLog for LogReadRelay {
     type WatchStream = PlaceholderStream<WatchResponse>;
     type ReadStream = PlaceholderStream<ReadResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let watch = request.get_ref();
-        let sight =
+        let visibility =
             ReadAuthorizer::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
         let slot = self.slot_of(StreamSlotKind::of_watch(watch), &request)?;
         let body = self
-            .stream("Watch", sight, &slot, watch, timeout(&request))
+            .stream("Watch", visibility, &slot, watch, timeout(&request))
             .await?;
         Ok(respond(tokio_stream::empty(), body))
     }
 
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let reader = ReadAuthorizer::of(request.extensions());
-        let sight = reader.check_read(request.get_mut())?;
+        let visibility = reader.check_read(request.get_mut())?;
         let slot = self.slot_of(StreamSlotKind::of_read(request.get_ref()), &request)?;
         let body = self
-            .stream("Read", sight, &slot, request.get_ref(), timeout(&request))
+            .stream("Read", visibility, &slot, request.get_ref(), timeout(&request))
             .await
-            .map_err(|failure| reader.explain(sight, failure))?;
+            .map_err(|failure| reader.explain(visibility, failure))?;
         Ok(respond(tokio_stream::empty(), body))
     }
 
@@ -119,10 +119,16 @@ impl OperationLog for Relay {
         &self,
         request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
-        let sight = ReadAuthorizer::of(request.extensions()).check_list(request.get_ref())?;
+        let visibility = ReadAuthorizer::of(request.extensions()).check_list(request.get_ref())?;
         let slot = self.slot_of(StreamSlotKind::Finite, &request)?;
         let body = self
-            .stream("ListSubjects", sight, &slot, request.get_ref(), timeout(&request))
+            .stream(
+                "ListSubjects",
+                visibility,
+                &slot,
+                request.get_ref(),
+                timeout(&request),
+            )
             .await?;
         Ok(respond(ListSubjectsResponse::default(), body))
     }
@@ -131,8 +137,8 @@ impl OperationLog for Relay {
         &self,
         request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
-        let sight = ReadAuthorizer::of(request.extensions()).visibility();
-        self.log_status(sight, *request.get_ref(), timeout(&request))
+        let visibility = ReadAuthorizer::of(request.extensions()).visibility();
+        self.log_status(visibility, *request.get_ref(), timeout(&request))
             .await
             .map(Response::new)
     }

@@ -20,24 +20,24 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Request};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::peers::connect::Dialer;
+use crate::peers::connect::PeerDialer;
 
 /// Timeout of connection attempts.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// The largest that HTTP/2 allows. It is above the windows of all calls together, so stalled calls never hold up others.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The largest window that HTTP/2 allows. It is above the windows of all calls together, so stalled calls never block others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// One of the two connections to the replicator. All calls of a lane have the same flow control window, which bounds their memory and their
 /// speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum RelayFlowControlLane {
     /// For a few calls.
     Wide,
     /// For thousands of calls.
     Narrow,
 }
 
-impl Lane {
+impl RelayFlowControlLane {
     fn window_bytes(self) -> u32 {
         match self {
             Self::Wide => 256 << 10,
@@ -49,43 +49,43 @@ impl Lane {
 /// The connections for calls to the replicator. They exist only while the stream `ReplicateLog` is open, whose pings notice a replicator
 /// that hangs. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Upstream {
-    dialer: Dialer,
+pub(crate) struct ReplicatorUpstream {
+    dialer: PeerDialer,
     url: Arc<str>,
-    route: Arc<Mutex<Option<Arc<Route>>>>,
+    connections: Arc<Mutex<Option<Arc<UpstreamConnectionSet>>>>,
 }
 
-struct Route {
+struct UpstreamConnectionSet {
     requires_tls: bool,
-    wide: tokio::sync::Mutex<Option<Connection>>,
-    narrow: tokio::sync::Mutex<Option<Connection>>,
+    wide: tokio::sync::Mutex<Option<UpstreamConnection>>,
+    narrow: tokio::sync::Mutex<Option<UpstreamConnection>>,
     /// For `CallConsumers`. It connects again by itself.
     consumers: OnceCell<Channel>,
     /// Closes the connections.
     closed: CancellationToken,
 }
 
-struct Connection {
+struct UpstreamConnection {
     requests: SendRequest<Bytes>,
     ended: CancellationToken,
 }
 
 /// The rest of a response whose headers were no error.
-pub(super) struct ResponseBody(RecvStream);
+pub(super) struct UpstreamResponseBody(RecvStream);
 
-impl Upstream {
-    pub(crate) fn new(dialer: Dialer, url: &str) -> Self {
+impl ReplicatorUpstream {
+    pub(crate) fn new(dialer: PeerDialer, url: &str) -> Self {
         Self {
             dialer,
             url: url.into(),
-            route: Arc::default(),
+            connections: Arc::default(),
         }
     }
 
     /// Allows calls, because the stream to the replicator has opened. They use TLS if the stream does.
     pub(crate) fn open(&self, requires_tls: bool) {
         self.close();
-        *self.route() = Some(Arc::new(Route {
+        *self.connections() = Some(Arc::new(UpstreamConnectionSet {
             requires_tls,
             wide: None.into(),
             narrow: None.into(),
@@ -96,23 +96,23 @@ impl Upstream {
 
     /// Ends all calls, because the stream to the replicator has ended.
     pub(crate) fn close(&self) {
-        if let Some(route) = self.route().take() {
+        if let Some(route) = self.connections().take() {
             route.closed.cancel();
         }
     }
 
-    fn route(&self) -> MutexGuard<'_, Option<Arc<Route>>> {
-        self.route.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connections(&self) -> MutexGuard<'_, Option<Arc<UpstreamConnectionSet>>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The connection for calls about consumers, which opens on first use.
     pub(crate) async fn for_consumers(&self) -> anyhow::Result<Channel> {
-        let route = self.route().clone().context("it is not connected")?;
+        let route = self.connections().clone().context("it is not connected")?;
         let open = || {
             Box::pin(async {
                 let opened = self
                     .dialer
-                    .open_replicator(&self.url, route.requires_tls, CONNECT_MAX)
+                    .open_replicator(&self.url, route.requires_tls, CONNECT_TIMEOUT)
                     .await;
                 opened.map(|connection| connection.channel)
             })
@@ -123,12 +123,12 @@ impl Upstream {
     /// Sends an encoded gRPC message, and waits for the headers of the response. An error of the replicator keeps its details.
     pub(super) async fn call(
         &self,
-        lane: Lane,
+        lane: RelayFlowControlLane,
         method: &str,
         metadata: HeaderMap,
         message: Bytes,
-    ) -> Result<ResponseBody, Status> {
-        let route = self.route().clone();
+    ) -> Result<UpstreamResponseBody, Status> {
+        let route = self.connections().clone();
         let route = route.ok_or_else(|| no_replicator("it is not connected"))?;
         let requests = tokio::select! {
             requests = self.connection(&route, lane) => requests?,
@@ -148,13 +148,16 @@ impl Upstream {
                 .await?
                 .send_request(request, headers_end_stream)?;
             let message_ends_stream = true;
-            // This fails if the replicator has already answered.
+            // This fails if the replicator has already responded.
             let _ = body.send_data(message, message_ends_stream);
             response.await
         };
-        let (head, body) = exchange.await.map_err(|error| broken(&error))?.into_parts();
+        let (head, body) = exchange
+            .await
+            .map_err(|error| connection_broken(&error))?
+            .into_parts();
         match Status::from_header_map(&head.headers) {
-            None if head.status.is_success() => Ok(ResponseBody(body)),
+            None if head.status.is_success() => Ok(UpstreamResponseBody(body)),
             None => Err(no_replicator(format!(
                 "it answers with HTTP status {}",
                 head.status
@@ -169,38 +172,46 @@ impl Upstream {
     }
 
     /// The connection of a lane, which opens on first use, and again after it broke.
-    async fn connection(&self, route: &Route, lane: Lane) -> Result<SendRequest<Bytes>, Status> {
+    async fn connection(
+        &self,
+        route: &UpstreamConnectionSet,
+        lane: RelayFlowControlLane,
+    ) -> Result<SendRequest<Bytes>, Status> {
         let opening = async {
             let mut kept = match lane {
-                Lane::Wide => route.wide.lock().await,
-                Lane::Narrow => route.narrow.lock().await,
+                RelayFlowControlLane::Wide => route.wide.lock().await,
+                RelayFlowControlLane::Narrow => route.narrow.lock().await,
             };
             if let Some(open) = kept.as_ref().filter(|open| !open.ended.is_cancelled()) {
                 return Ok(open.requests.clone());
             }
             Ok(kept.insert(self.connect(route, lane).await?).requests.clone())
         };
-        let opened = tokio::time::timeout(CONNECT_MAX, opening).await;
-        opened.map_err(|_| no_replicator(format!("no connection within {CONNECT_MAX:?}")))?
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, opening).await;
+        opened.map_err(|_| no_replicator(format!("no connection within {CONNECT_TIMEOUT:?}")))?
     }
 
-    async fn connect(&self, route: &Route, lane: Lane) -> Result<Connection, Status> {
+    async fn connect(
+        &self,
+        route: &UpstreamConnectionSet,
+        lane: RelayFlowControlLane,
+    ) -> Result<UpstreamConnection, Status> {
         let socket = self
             .dialer
-            .replicator_socket(&self.url, route.requires_tls, CONNECT_MAX)
+            .replicator_socket(&self.url, route.requires_tls, CONNECT_TIMEOUT)
             .await
             .map_err(no_replicator)?;
         let handshake = h2::client::Builder::new()
             .initial_window_size(lane.window_bytes())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            // Until the replicator has told its limit.
+            // This applies until the replicator has announced its limit.
             .initial_max_send_streams(1)
             .enable_push(false)
             // Data that arrives for cancelled calls must not close the connection of all others.
             .max_concurrent_reset_streams(raftlog_proto::http2::REMEMBERED_RESETS_MAX)
             .max_local_error_reset_streams(None)
             .handshake(socket);
-        let (requests, connection) = handshake.await.map_err(|error| broken(&error))?;
+        let (requests, connection) = handshake.await.map_err(|error| connection_broken(&error))?;
         let ended = route.closed.child_token();
         let guard = ended.clone().drop_guard();
         let running = ended.clone().run_until_cancelled_owned(connection);
@@ -209,14 +220,18 @@ impl Upstream {
             let _ = running.await;
             drop(guard);
         });
-        Ok(Connection { requests, ended })
+        Ok(UpstreamConnection { requests, ended })
     }
 }
 
-impl ResponseBody {
+impl UpstreamResponseBody {
     /// The next bytes of the messages. They count against the window until they are [released](Self::release).
     pub(super) async fn data(&mut self) -> Result<Option<Bytes>, Status> {
-        self.0.data().await.transpose().map_err(|error| broken(&error))
+        self.0
+            .data()
+            .await
+            .transpose()
+            .map_err(|error| connection_broken(&error))
     }
 
     /// Lets the replicator send this many more bytes.
@@ -227,12 +242,16 @@ impl ResponseBody {
 
     /// The end of the call, after the last data.
     pub(super) async fn trailers(&mut self) -> Result<HeaderMap, Status> {
-        let trailers = self.0.trailers().await.map_err(|error| broken(&error))?;
+        let trailers = self
+            .0
+            .trailers()
+            .await
+            .map_err(|error| connection_broken(&error))?;
         trailers.ok_or_else(|| no_replicator("it ended the call without a status"))
     }
 }
 
-fn broken(error: &h2::Error) -> Status {
+fn connection_broken(error: &h2::Error) -> Status {
     no_replicator(root_cause(error))
 }
 

@@ -1,4 +1,5 @@
-//! Fetches the results of this member's state machine and of the others for the [`ResultComparison`], and tells the core its verdict.
+//! Fetches the results of this member's state machine and of the others for the [`DivergenceDetector`], and reports its verdict to the
+//! core.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,54 +16,54 @@ use tokio::time::{sleep, timeout};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request};
 
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
-use crate::peers::connections::Connections;
-use crate::replicator::history::Connected;
-use crate::replicator::verdict_file::VerdictFile;
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
+use crate::peers::connections::PeerConnectionPool;
+use crate::replicator::hashes::OptionalReplicatorClient;
+use crate::replicator::verdict_file::DivergenceVerdictFile;
 
-/// The pause between two rounds. A state machine that differs answers queries for about this long.
+/// The pause between two rounds. A diverged state machine still serves queries for about this long.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The further pause while this member's state machine does nothing. Those of the others may still change.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// A member that takes longer is left out of a round.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Maximum number of calls to the replicator at a time. Each member causes one, and its answer has up to 800 KB.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of calls to the replicator at a time. Each member causes one, and its response has up to 800 KB.
 const CALLS_MAX: usize = 16;
 
-pub(crate) struct Comparer {
-    core: Handle,
+pub(crate) struct DivergenceCheckTask {
+    core: NodeCoreHandle,
     guard: AccessGuard,
-    connections: Connections,
-    replicator: watch::Receiver<Connected>,
+    connections: PeerConnectionPool,
+    replicator: watch::Receiver<OptionalReplicatorClient>,
     calls: Semaphore,
 }
 
-impl Comparer {
+impl DivergenceCheckTask {
     pub(crate) fn new(
-        core: Handle,
+        core: NodeCoreHandle,
         guard: AccessGuard,
-        dialer: Dialer,
-        replicator: watch::Receiver<Connected>,
+        dialer: PeerDialer,
+        replicator: watch::Receiver<OptionalReplicatorClient>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core,
             guard,
-            connections: Connections::new(dialer, ANSWER_MAX),
+            connections: PeerConnectionPool::new(dialer, RESPONSE_TIMEOUT),
             replicator,
             calls: Semaphore::new(CALLS_MAX),
         })
     }
 
     /// Runs until it is aborted.
-    pub(crate) async fn run(self: Arc<Self>, file: VerdictFile) {
+    pub(crate) async fn run(self: Arc<Self>, file: DivergenceVerdictFile) {
         let minority_at = file.load(self.core.published().cluster_id).await;
         let mut comparison = ResultComparison::resume(minority_at);
         let mut told = Compared {
             minority_at,
             ..Compared::default()
         };
-        self.tell_core(told).await;
+        self.report_to_core(told).await;
         let mut published = self.core.watch();
         let activity = |status: &Status| (status.soundness, status.replicator.progress.executed_index);
         loop {
@@ -86,7 +87,7 @@ impl Comparer {
                     file.store(own.cluster_id, compared.minority_at).await;
                 }
                 told = compared;
-                self.tell_core(compared).await;
+                self.report_to_core(compared).await;
             }
             sleep(PAUSE).await;
             if !comparison.is_behind() {
@@ -99,12 +100,12 @@ impl Comparer {
         }
     }
 
-    async fn tell_core(&self, compared: Compared) {
+    async fn report_to_core(&self, compared: Compared) {
         let event = ReplicatorEvent::Compared(compared);
         self.core.input(Input::Replicator(event)).await;
     }
 
-    /// Fetches the next results from all members and compares them. Returns `None` if this node's replicator does not answer.
+    /// Fetches the next results from all members and compares them. Returns `None` if this node's replicator does not respond.
     async fn round(
         &self,
         own: &Status,
@@ -120,22 +121,22 @@ impl Comparer {
             .collect();
         let calls: Vec<_> = others
             .iter()
-            .map(|member| self.ask(own, member, from_index, state.applied_index))
+            .map(|member| self.fetch_results(own, member, from_index, state.applied_index))
             .collect();
-        let answers = join_all(calls).await;
-        let answers: BTreeMap<_, _> = others
+        let responses = join_all(calls).await;
+        let responses: BTreeMap<_, _> = others
             .iter()
-            .zip(answers)
-            .filter_map(|(member, answer)| Some((member.id, answer?)))
+            .zip(responses)
+            .filter_map(|(member, response)| Some((member.id, response?)))
             .collect();
         let has_quorum = own
             .configuration
-            .is_quorum(|id| id == own.member_id || answers.contains_key(&id));
+            .is_quorum(|id| id == own.member_id || responses.contains_key(&id));
         let no_other_is_sound =
-            (has_quorum || before.no_other_is_sound) && !answers.values().any(|answer| answer.flawless);
-        let states = answers
+            (has_quorum || before.no_other_is_sound) && !responses.values().any(|response| response.flawless);
+        let states = responses
             .into_iter()
-            .filter_map(|(id, answer)| Some((id, answer.state?)))
+            .filter_map(|(id, response)| Some((id, response.state?)))
             .collect();
         comparison.round(&state, &states, members.len());
         Some(Compared {
@@ -144,7 +145,7 @@ impl Comparer {
         })
     }
 
-    async fn ask(
+    async fn fetch_results(
         &self,
         own: &Status,
         member: &Member,
@@ -157,23 +158,23 @@ impl Comparer {
             from_index,
             to_index,
         };
-        match timeout(ANSWER_MAX, RaftClient::new(channel).read_results(request)).await {
-            Ok(Ok(answer)) => return Some(answer.into_inner()),
-            // A member of version 0.3.0 reports no results, so nothing shows a flaw in its state machine.
+        match timeout(RESPONSE_TIMEOUT, RaftClient::new(channel).read_results(request)).await {
+            Ok(Ok(response)) => return Some(response.into_inner()),
+            // A member of version 0.3.0 reports no results, so nothing shows an inconsistency in its state machine.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 return Some(v1::ReadResultsResponse {
                     state: None,
                     flawless: true,
                 });
             }
-            // Another node may answer at its old address, and only a new connection resolves the name again.
+            // Another node may listen at the member's old address, and only a new connection resolves the name again.
             _ => self.connections.forget(member.id),
         }
         None
     }
 
-    /// Answers another member.
-    pub(crate) async fn answer(&self, request: &v1::ReadResultsRequest) -> v1::ReadResultsResponse {
+    /// Serves the request of another member.
+    pub(crate) async fn respond(&self, request: &v1::ReadResultsRequest) -> v1::ReadResultsResponse {
         v1::ReadResultsResponse {
             state: self.own_results(request.from_index, request.to_index).await,
             flawless: self.core.published().soundness == Soundness::Sound,
@@ -194,7 +195,7 @@ impl Comparer {
                 .metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
-        let answer = timeout(ANSWER_MAX, replicator.read_own_results(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        let response = timeout(RESPONSE_TIMEOUT, replicator.read_own_results(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
     }
 }

@@ -13,36 +13,36 @@ use raftlog_replicate_log::CopiedOperations;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
-use crate::peers::connections::Connections;
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
+use crate::peers::connections::PeerConnectionPool;
 
-/// The time after which a member counts as dead if it answers neither a connection attempt nor a ping.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// The time for an answer, which may come from a cold disk and over a slow link.
-pub(super) const COPY_ANSWER_MAX: Duration = Duration::from_secs(30);
+/// The time after which a member counts as dead if it responds to neither a connection attempt nor a ping.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a response, which may come from a cold disk and over a slow link.
+pub(super) const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The failures of one member are logged at most this often.
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Clone)]
-pub(crate) struct Copier {
-    core: Handle,
-    /// These are not the connections of consensus, whose heartbeats would wait behind the answers.
-    connections: Arc<Connections>,
+pub(crate) struct HistoryCopyClient {
+    core: NodeCoreHandle,
+    /// These are not the connections of consensus, whose heartbeats would wait behind the responses.
+    connections: Arc<PeerConnectionPool>,
     warned: Arc<Mutex<BTreeMap<MemberId, Instant>>>,
 }
 
-impl Copier {
-    pub(crate) fn new(core: Handle, dialer: Dialer) -> Self {
+impl HistoryCopyClient {
+    pub(crate) fn new(core: NodeCoreHandle, dialer: PeerDialer) -> Self {
         Self {
             core,
-            connections: Arc::new(Connections::new(dialer, CONNECT_MAX)),
+            connections: Arc::new(PeerConnectionPool::new(dialer, CONNECT_TIMEOUT)),
             warned: Arc::default(),
         }
     }
 
-    /// Starts a task that passes the answer to the core.
-    pub(crate) fn ask(&self, request: CopyRequest) {
+    /// Starts a task that passes the response to the core.
+    pub(crate) fn request(&self, request: CopyRequest) {
         let copier = self.clone();
         tokio::spawn(async move {
             let operations = copier.fetch(&request).await.unwrap_or_else(|error| {
@@ -61,7 +61,7 @@ impl Copier {
 
     fn failed(&self, request: &CopyRequest, error: &anyhow::Error) {
         let CopyRequest { source, first, .. } = request;
-        // Another node may answer at its old address, and only a new connection resolves the name again.
+        // Another node may listen at the member's old address, and only a new connection resolves the name again.
         self.connections.forget(source.id);
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         warned.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
@@ -93,7 +93,11 @@ impl Copier {
             header: Some(header),
             question: Some(question),
         });
-        match timeout(COPY_ANSWER_MAX, asking).await??.into_inner().outcome {
+        match timeout(COPY_RESPONSE_TIMEOUT, asking)
+            .await??
+            .into_inner()
+            .outcome
+        {
             Some(history_answer::Outcome::Part(part)) => Ok(part.copied.unwrap_or_default().into()),
             _ => bail!("its answer has no operations"),
         }

@@ -21,57 +21,57 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Streaming};
 
-use crate::config::Config;
-use crate::handle::{Command, Handle};
-use crate::peers::connect::Dialer;
-use crate::peers::connect::RECONNECTS;
-use crate::relay::Upstream;
-use crate::replicator::history::Connected;
-use crate::replicator::member_history::MemberHistory;
-use crate::replicator::results::{Outcome, Results};
-use crate::telemetry::lines::{Replicate, Stories};
-use crate::telemetry::metrics::Metrics;
+use crate::config::NodeServerConfig;
+use crate::handle::{NodeCoreCommand, NodeCoreHandle};
+use crate::peers::connect::PeerDialer;
+use crate::peers::connect::RECONNECT_BACKOFF;
+use crate::relay::ReplicatorUpstream;
+use crate::replicator::hashes::OptionalReplicatorClient;
+use crate::replicator::member_history::HistoryRequestRouter;
+use crate::replicator::results::{ExecutionResultWaiters, OperationExecutionOutcome};
+use crate::telemetry::lines::{RateLimitedRequestLogs, ReplicatorFeedLogLine};
+use crate::telemetry::metrics::NodeMetrics;
 use raftlog_core::{Input, ReplicatorEvent, StreamEnd, ToReplicator};
 
 /// Maximum number of messages queued for the replicator; the node bounds their bytes.
 const QUEUED_MESSAGES_MAX: usize = 256;
 /// Timeout of connection attempts, of opening the stream, and of pings.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time until the next attempt after the node has refused its replicator: only the user can solve that.
-const REFUSED_WAIT: Duration = Duration::from_secs(5);
+/// Time until the next attempt after the node has rejected its replicator: only the user can solve that.
+const REJECTED_WAIT: Duration = Duration::from_secs(5);
 
 /// Keeps the stream to the replicator open.
-pub(crate) struct ReplicatorLink {
-    pub(crate) config: Arc<Config>,
-    pub(crate) core: Handle,
-    pub(crate) dialer: Dialer,
-    pub(crate) metrics: Metrics,
-    pub(crate) stories: Stories,
+pub(crate) struct ReplicatorLinkTask {
+    pub(crate) config: Arc<NodeServerConfig>,
+    pub(crate) core: NodeCoreHandle,
+    pub(crate) dialer: PeerDialer,
+    pub(crate) metrics: NodeMetrics,
+    pub(crate) request_logs: RateLimitedRequestLogs,
     /// The last operation that the replicator has executed, for calls that wait for it.
     pub(crate) executed: watch::Sender<OperationIndex>,
     /// The results of operations, for calls that wait for them.
-    pub(crate) results: Results,
+    pub(crate) results: ExecutionResultWaiters,
     /// The connection, for other calls than the stream.
-    pub(crate) connected: watch::Sender<Connected>,
+    pub(crate) connected: watch::Sender<OptionalReplicatorClient>,
     /// For the watches and reads of clients.
-    pub(crate) upstream: Upstream,
+    pub(crate) upstream: ReplicatorUpstream,
     /// For operations that the replicator lacks.
-    pub(crate) history: Arc<MemberHistory>,
+    pub(crate) history: Arc<HistoryRequestRouter>,
 }
 
 /// How a stream ended.
-enum End {
+enum ReplicatorDisconnectReason {
     Broken(String),
     /// This node closed the stream: the replicator does not belong to it.
-    Refused(String),
+    Rejected(String),
     /// The replicator does not serve its node without TLS.
     NeedsTls,
 }
 
-impl ReplicatorLink {
+impl ReplicatorLinkTask {
     /// Runs until the core ends.
     pub(crate) async fn run(self) {
-        let mut backoff = RECONNECTS;
+        let mut backoff = RECONNECT_BACKOFF;
         let mut last_reason = String::new();
         let mut requires_tls = false;
         loop {
@@ -81,23 +81,23 @@ impl ReplicatorLink {
             let settings = self.dialer.settings();
             let uses_tls = self
                 .dialer
-                .secured(&self.config.replicator, requires_tls)
+                .tls_address(&self.config.replicator, requires_tls)
                 .is_some();
             let end = tokio::select! {
                 end = self.stream(cluster, requires_tls, &mut backoff) => end,
-                () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its authority may not be trusted any more".to_owned()),
+                () = self.dialer.wait_for_ca_removal(settings), if uses_tls => ReplicatorDisconnectReason::Broken("its authority may not be trusted any more".to_owned()),
             };
             self.connected.send_replace(None);
             self.upstream.close();
             self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
-                End::Broken(why) => {
+                ReplicatorDisconnectReason::Broken(why) => {
                     requires_tls = false;
                     (why, jitter(backoff.fail(), rand::random()))
                 }
-                End::Refused(why) => (format!("refused: {why}"), REFUSED_WAIT),
-                End::NeedsTls => {
+                ReplicatorDisconnectReason::Rejected(why) => (format!("refused: {why}"), REJECTED_WAIT),
+                ReplicatorDisconnectReason::NeedsTls => {
                     requires_tls = true;
                     continue;
                 }
@@ -120,7 +120,12 @@ impl ReplicatorLink {
         status.cluster_id
     }
 
-    async fn stream(&self, cluster: ClusterId, requires_tls: bool, backoff: &mut ExponentialBackoff) -> End {
+    async fn stream(
+        &self,
+        cluster: ClusterId,
+        requires_tls: bool,
+        backoff: &mut ExponentialBackoff,
+    ) -> ReplicatorDisconnectReason {
         let channel = match self
             .dialer
             .open_replicator(&self.config.replicator, requires_tls, TIMEOUT)
@@ -131,10 +136,10 @@ impl ReplicatorLink {
                 is_remembered: true,
             }) if !self.is_own(channel.clone()).await => {
                 let why = "its name cannot be resolved, and its last address belongs to another server";
-                return End::Broken(why.into());
+                return ReplicatorDisconnectReason::Broken(why.into());
             }
             Ok(connection) => connection.channel,
-            Err(why) => return End::Broken(why.to_string()),
+            Err(why) => return ReplicatorDisconnectReason::Broken(why.to_string()),
         };
         let mut client = ReplicatorClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -149,7 +154,7 @@ impl ReplicatorLink {
             protocol_version: PROTOCOL_VERSION,
         };
         if requests.send(hello.encode()).await.is_err() {
-            return End::Broken("the stream ended".into());
+            return ReplicatorDisconnectReason::Broken("the stream ended".into());
         }
         let mut request = Request::new(ReceiverStream::new(outgoing));
         if !self.config.allow_erasure {
@@ -159,17 +164,17 @@ impl ReplicatorLink {
         let responses = match tokio::time::timeout(TIMEOUT, opening).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) if status.code() == Code::Unauthenticated && !requires_tls => {
-                return End::NeedsTls;
+                return ReplicatorDisconnectReason::NeedsTls;
             }
-            Ok(Err(status)) => return End::Broken(status.message().to_owned()),
-            Err(_) => return End::Broken(format!("no stream within {TIMEOUT:?}")),
+            Ok(Err(status)) => return ReplicatorDisconnectReason::Broken(status.message().to_owned()),
+            Err(_) => return ReplicatorDisconnectReason::Broken(format!("no stream within {TIMEOUT:?}")),
         };
         self.metrics.replicator_connects.inc();
         self.connected.send_replace(Some(client));
         self.upstream.open(requires_tls);
-        self.results.begin();
+        self.results.stream_opened();
         let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        self.core.command(Command::ReplicatorOpened(sender)).await;
+        self.core.command(NodeCoreCommand::ReplicatorOpened(sender)).await;
         self.pump(messages, requests, responses, backoff).await
     }
 
@@ -191,7 +196,7 @@ impl ReplicatorLink {
         requests: mpsc::Sender<v1::ReplicateLogRequest>,
         responses: Response<Streaming<v1::ReplicateLogResponse>>,
         backoff: &mut ExponentialBackoff,
-    ) -> End {
+    ) -> ReplicatorDisconnectReason {
         let accepts_packed = responses.metadata().contains_key(ACCEPTS_PACKED_FEED);
         let mut responses = responses.into_inner();
         let mut waiting: Option<v1::ReplicateLogRequest> = None;
@@ -208,7 +213,7 @@ impl ReplicatorLink {
                             self.core.input(Input::Replicator(event)).await;
                         }
                     }
-                    _ => return End::Broken("the stream ended".into()),
+                    _ => return ReplicatorDisconnectReason::Broken("the stream ended".into()),
                 },
                 () = self.results.wanted(), if waiting.is_none() => {
                     self.core.input(Input::ExecutionAwaited).await;
@@ -217,10 +222,10 @@ impl ReplicatorLink {
                 }
                 message = messages.recv(), if waiting.is_none() => match message {
                     Some(Ok(message)) => waiting = Some(self.request(message, accepts_packed)),
-                    Some(Err(StreamEnd::StartOver { why })) => return End::Broken(why),
-                    Some(Err(StreamEnd::Close { why })) => return End::Refused(why),
+                    Some(Err(StreamEnd::StartOver { why })) => return ReplicatorDisconnectReason::Broken(why),
+                    Some(Err(StreamEnd::Close { why })) => return ReplicatorDisconnectReason::Rejected(why),
                     // The core drops its end if the queue is full.
-                    None => return End::Broken("the replicator reads too slowly; reconnecting".into()),
+                    None => return ReplicatorDisconnectReason::Broken("the replicator reads too slowly; reconnecting".into()),
                 },
                 () = taken(&mut chunk), if chunk.is_some() => chunk = None,
                 response = responses.message(), if chunk.is_none() => match response {
@@ -235,11 +240,11 @@ impl ReplicatorLink {
                         }
                         match self.handle_response(response).await {
                             Ok(untaken) => chunk = untaken,
-                            Err(why) => return End::Broken(why.to_string()),
+                            Err(why) => return ReplicatorDisconnectReason::Broken(why.to_string()),
                         }
                     }
-                    Ok(None) => return End::Broken("the stream ended".into()),
-                    Err(status) => return End::Broken(status.message().to_owned()),
+                    Ok(None) => return ReplicatorDisconnectReason::Broken("the stream ended".into()),
+                    Err(status) => return ReplicatorDisconnectReason::Broken(status.message().to_owned()),
                 },
             }
         }
@@ -250,7 +255,7 @@ impl ReplicatorLink {
         if let ToReplicator::Feed { operations, .. } = &message {
             ends = operations.ends();
             let replicator = self.config.replicator_name.as_str().into();
-            self.stories.replicate.log(Replicate {
+            self.request_logs.replicate.log(ReplicatorFeedLogLine {
                 node: self.config.node,
                 replicator,
             });
@@ -272,7 +277,7 @@ impl ReplicatorLink {
         response: v1::ReplicateLogResponse,
     ) -> anyhow::Result<Option<oneshot::Receiver<()>>> {
         if let Some(ReplicatorMessage::History(request)) = response.message {
-            self.history.take(request);
+            self.history.handle_request(request);
             return Ok(None);
         }
         let message = FromReplicator::decode(response)?;
@@ -285,9 +290,9 @@ impl ReplicatorLink {
                     not_executed,
                 } in results
                 {
-                    self.results.answer(
+                    self.results.complete(
                         index,
-                        &Outcome {
+                        &OperationExecutionOutcome {
                             result,
                             skipped,
                             not_executed,
@@ -312,7 +317,7 @@ impl ReplicatorLink {
             FromReplicator::Snapshot(chunk) => {
                 let (taken, until_taken) = oneshot::channel();
                 self.core
-                    .command(Command::ReplicatorSnapshot { chunk, taken })
+                    .command(NodeCoreCommand::ReplicatorSnapshot { chunk, taken })
                     .await;
                 return Ok(Some(until_taken));
             }

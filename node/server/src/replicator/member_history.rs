@@ -23,112 +23,112 @@ use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status};
 
-use crate::handle::Handle;
-use crate::peers::connect::Dialer;
-use crate::peers::connections::Connections;
-use crate::replicator::copier::COPY_ANSWER_MAX;
-use crate::replicator::history::Connected;
+use crate::handle::NodeCoreHandle;
+use crate::peers::connect::PeerDialer;
+use crate::peers::connections::PeerConnectionPool;
+use crate::replicator::copier::COPY_RESPONSE_TIMEOUT;
+use crate::replicator::hashes::OptionalReplicatorClient;
 
-/// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has given up count here too.
+/// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has abandoned count here too.
 const REQUESTS_MAX: usize = 32;
-/// A member that takes longer to answer is silent.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// For this long, a silent member may be restarting, so no operation counts as gone. It is below the default timeouts of clients, which
-/// have to get their verdict although a member is down.
+/// A member that takes longer to respond counts as unresponsive.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// For this long, an unresponsive member may be restarting, so no operation counts as gone. It is below the default timeouts of clients,
+/// which have to get a definite result although a member is down.
 const RESTART_MAX: Duration = Duration::from_secs(10);
-/// A member that was not asked for this long may have been back meanwhile.
-const SILENCE_FORGOTTEN_AFTER: Duration = Duration::from_mins(1);
-/// The outcome that is assumed for a member that stays silent.
+/// A member that was not queried for this long may have been back meanwhile.
+const OUTAGE_FORGOTTEN_AFTER: Duration = Duration::from_mins(1);
+/// The outcome that is assumed for a member that stays unresponsive.
 const KEEPS_NOTHING: Outcome = Outcome::FirstIndex(0);
 
-pub(crate) struct MemberHistory {
-    core: Handle,
+pub(crate) struct HistoryRequestRouter {
+    core: NodeCoreHandle,
     data_dir: PathBuf,
     guard: AccessGuard,
-    connections: Connections,
-    replicator: watch::Receiver<Connected>,
+    connections: PeerConnectionPool,
+    replicator: watch::Receiver<OptionalReplicatorClient>,
     requests: Arc<Semaphore>,
-    /// The member that last had the operations. It is asked first, and alone.
+    /// The member that last had the operations. It is queried first, and alone.
     source: Mutex<Option<MemberId>>,
-    silent: Mutex<SilentMembers>,
+    unresponsive: Mutex<UnresponsiveMembers>,
 }
 
-/// For each member that does not answer, the times of its first and its latest failure.
+/// For each member that does not respond, the times of its first and its latest failure.
 #[derive(Default)]
-struct SilentMembers(BTreeMap<MemberId, Range<Instant>>);
+struct UnresponsiveMembers(BTreeMap<MemberId, Range<Instant>>);
 
-/// The silence of a member, compared with [`RESTART_MAX`].
+/// How long a member has been unresponsive, compared with [`RESTART_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MemberSilence {
+enum MemberOutageStage {
     MayBeRestarting,
     /// This is the first failure after that time.
     JustOverdue,
     Overdue,
 }
 
-impl SilentMembers {
-    fn answered(&mut self, member: MemberId) {
+impl UnresponsiveMembers {
+    fn responded(&mut self, member: MemberId) {
         self.0.remove(&member);
     }
 
-    fn failed(&mut self, now: Instant, member: MemberId) -> MemberSilence {
+    fn failed(&mut self, now: Instant, member: MemberId) -> MemberOutageStage {
         self.0
-            .retain(|_, silence| now < silence.end + SILENCE_FORGOTTEN_AFTER);
+            .retain(|_, silence| now < silence.end + OUTAGE_FORGOTTEN_AFTER);
         let silence = self.0.entry(member).or_insert(now..now);
         let previous = std::mem::replace(&mut silence.end, now);
         let due = silence.start + RESTART_MAX;
         if now < due {
-            MemberSilence::MayBeRestarting
+            MemberOutageStage::MayBeRestarting
         } else if previous < due {
-            MemberSilence::JustOverdue
+            MemberOutageStage::JustOverdue
         } else {
-            MemberSilence::Overdue
+            MemberOutageStage::Overdue
         }
     }
 }
 
-impl MemberHistory {
+impl HistoryRequestRouter {
     pub(crate) fn new(
-        core: Handle,
+        core: NodeCoreHandle,
         data_dir: PathBuf,
         guard: AccessGuard,
-        dialer: Dialer,
-        replicator: watch::Receiver<Connected>,
+        dialer: PeerDialer,
+        replicator: watch::Receiver<OptionalReplicatorClient>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core,
             data_dir,
             guard,
-            connections: Connections::new(dialer, ANSWER_MAX),
+            connections: PeerConnectionPool::new(dialer, RESPONSE_TIMEOUT),
             replicator,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             source: Mutex::default(),
-            silent: Mutex::default(),
+            unresponsive: Mutex::default(),
         })
     }
 
-    /// Starts a task that answers a request of this node's replicator. The replicator repeats a request that gets no answer.
-    pub(crate) fn take(self: &Arc<Self>, request: v1::HistoryRequest) {
+    /// Starts a task that serves a request of this node's replicator. The replicator repeats a request that gets no response.
+    pub(crate) fn handle_request(self: &Arc<Self>, request: v1::HistoryRequest) {
         let Ok(slot) = Arc::clone(&self.requests).try_acquire_owned() else {
             return;
         };
         let history = Arc::clone(self);
         tokio::spawn(async move {
             let _slot = slot;
-            let outcome = history.ask_members(&request.question.unwrap_or_default()).await;
+            let outcome = history.query_members(&request.question.unwrap_or_default()).await;
             let delivery = v1::DeliverHistoryRequest {
                 id: request.id,
                 answer: Some(v1::HistoryAnswer { outcome }),
             };
             let replicator = history.replicator.borrow().clone();
             if let Some(mut replicator) = replicator {
-                let _ = timeout(ANSWER_MAX, replicator.deliver_history(delivery)).await;
+                let _ = timeout(RESPONSE_TIMEOUT, replicator.deliver_history(delivery)).await;
             }
         });
     }
 
-    /// Passes the question of another member to this node's replicator, which bounds their number.
-    pub(crate) async fn answer(
+    /// Passes the request of another member to this node's replicator, which bounds their number.
+    pub(crate) async fn respond(
         &self,
         question: Option<v1::HistoryQuestion>,
     ) -> Result<v1::HistoryAnswer, Status> {
@@ -136,9 +136,9 @@ impl MemberHistory {
         let mut replicator = replicator.ok_or_else(unavailable)?;
         let member_id = self.core.published().member_id.get();
         let wanted = question.as_ref().and_then(|question| question.wanted.clone());
-        let answer_max = match wanted {
-            Some(Wanted::Copy(_) | Wanted::ErasureRange(_)) => COPY_ANSWER_MAX,
-            _ => ANSWER_MAX,
+        let response_max = match wanted {
+            Some(Wanted::Copy(_) | Wanted::ErasureRange(_)) => COPY_RESPONSE_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
         };
         let mut request = Request::new(v1::ReadOwnHistoryRequest { member_id, question });
         if !self.guard.has_rules() {
@@ -146,20 +146,20 @@ impl MemberHistory {
                 .metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
-        let answer = timeout(answer_max, replicator.read_own_history(request)).await;
-        let mut answer = answer.map_err(|_| unavailable())??.into_inner();
+        let response = timeout(response_max, replicator.read_own_history(request)).await;
+        let mut response = response.map_err(|_| unavailable())??.into_inner();
         if let Some(Wanted::Erasure(asked)) = wanted
             && let Some(Outcome::Part(v1::HistoryPart {
                 erasure: Some(erasure),
                 ..
-            })) = &mut answer.outcome
+            })) = &mut response.outcome
         {
             self.add_own_files(asked.index, erasure).await?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Completes the replicator's answer about the erasure with this index.
+    /// Completes the replicator's response about the erasure with this index.
     async fn add_own_files(&self, index: u64, erasure: &mut v1::MemberErasure) -> Result<(), Status> {
         let status = self.core.status().await;
         erasure.erased_through = erasure.erased_through.min(status.kept.erased_through.0);
@@ -188,9 +188,9 @@ impl MemberHistory {
         Ok(())
     }
 
-    /// The answer of this node's replicator.
+    /// The response of this node's replicator.
     pub(crate) async fn own_part(&self, question: v1::HistoryQuestion) -> Result<v1::HistoryPart, Status> {
-        // Only the replicator's own refusals have a reason.
+        // Only the replicator's own rejections have a reason.
         let explained = |status: Status| {
             if error::reason_of(&status).is_some() {
                 status
@@ -198,13 +198,13 @@ impl MemberHistory {
                 unavailable()
             }
         };
-        match self.answer(Some(question)).await.map_err(explained)?.outcome {
+        match self.respond(Some(question)).await.map_err(explained)?.outcome {
             Some(Outcome::Part(part)) => Ok(part),
             Some(Outcome::FirstIndex(_)) | None => Err(unavailable()),
         }
     }
 
-    /// The answer of a member, which may be this one.
+    /// The response of a member, which may be this one.
     pub(crate) async fn part_of(
         &self,
         member: &Member,
@@ -213,25 +213,25 @@ impl MemberHistory {
         if member.id == self.core.published().member_id {
             return self.own_part(question).await.ok();
         }
-        match self.ask(member, &question).await? {
+        match self.query_member(member, &question).await? {
             Outcome::Part(part) => Some(part),
             Outcome::FirstIndex(_) => None,
         }
     }
 
-    /// The answer of this node's replicator, or else of another member.
+    /// The response of this node's replicator, or else of another member.
     pub(crate) async fn find(&self, question: &v1::HistoryQuestion) -> Option<v1::HistoryPart> {
-        let own = self.answer(Some(question.clone())).await.unwrap_or_default();
+        let own = self.respond(Some(question.clone())).await.unwrap_or_default();
         if let Some(Outcome::Part(part)) = own.outcome {
             return Some(part);
         }
-        match self.ask_members(question).await? {
+        match self.query_members(question).await? {
             Outcome::Part(part) => Some(part),
             Outcome::FirstIndex(_) => None,
         }
     }
 
-    async fn ask_members(&self, question: &v1::HistoryQuestion) -> Option<Outcome> {
+    async fn query_members(&self, question: &v1::HistoryQuestion) -> Option<Outcome> {
         let own = self.core.published();
         let source = *self.source();
         let others = own
@@ -242,12 +242,12 @@ impl MemberHistory {
         let (first, rest): (Vec<_>, Vec<_>) = others.partition(|member| Some(member.id) == source);
         let mut best = Some(KEEPS_NOTHING);
         for members in [first, rest] {
-            let mut answers = FuturesUnordered::new();
+            let mut responses = FuturesUnordered::new();
             for member in members {
-                answers.push(async move { (member.id, self.ask(member, question).await) });
+                responses.push(async move { (member.id, self.query_member(member, question).await) });
             }
-            while let Some((member, outcome)) = answers.next().await {
-                best = better(best, outcome);
+            while let Some((member, outcome)) = responses.next().await {
+                best = merge_outcomes(best, outcome);
                 if matches!(best, Some(Outcome::Part(_))) {
                     *self.source() = Some(member);
                     return best;
@@ -258,7 +258,7 @@ impl MemberHistory {
         best
     }
 
-    async fn ask(&self, member: &Member, question: &v1::HistoryQuestion) -> Option<Outcome> {
+    async fn query_member(&self, member: &Member, question: &v1::HistoryQuestion) -> Option<Outcome> {
         let Some((channel, header)) = self.connections.for_call(&self.core.published(), member) else {
             return Some(KEEPS_NOTHING);
         };
@@ -267,14 +267,14 @@ impl MemberHistory {
             question: Some(question.clone()),
         };
         let mut client = RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        if let Ok(Ok(answer)) = timeout(ANSWER_MAX, client.read_history(request)).await {
-            self.silent().answered(member.id);
-            return answer.into_inner().outcome;
+        if let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, client.read_history(request)).await {
+            self.unresponsive().responded(member.id);
+            return response.into_inner().outcome;
         }
-        // Another node may answer at its old address, and only a new connection resolves the name again.
+        // Another node may listen at the member's old address, and only a new connection resolves the name again.
         self.connections.forget(member.id);
-        let silence = self.silent().failed(Instant::now(), member.id);
-        if silence == MemberSilence::JustOverdue {
+        let silence = self.unresponsive().failed(Instant::now(), member.id);
+        if silence == MemberOutageStage::JustOverdue {
             tracing::warn!(
                 peer = member.node,
                 "Node {} does not answer about its history, so operations that only it has count as dropped: start it and its replicator \
@@ -282,11 +282,11 @@ impl MemberHistory {
                 member.node
             );
         }
-        (silence != MemberSilence::MayBeRestarting).then_some(KEEPS_NOTHING)
+        (silence != MemberOutageStage::MayBeRestarting).then_some(KEEPS_NOTHING)
     }
 
-    fn silent(&self) -> MutexGuard<'_, SilentMembers> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unresponsive(&self) -> MutexGuard<'_, UnresponsiveMembers> {
+        self.unresponsive.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn source(&self) -> MutexGuard<'_, Option<MemberId>> {
@@ -301,7 +301,7 @@ fn unavailable() -> Status {
 
 /// Combines the outcomes of two members. `None` stands for a member that is too busy to tell, or may be restarting. Operations count as
 /// gone only if no member has them, and all can tell.
-fn better(one: Option<Outcome>, other: Option<Outcome>) -> Option<Outcome> {
+fn merge_outcomes(one: Option<Outcome>, other: Option<Outcome>) -> Option<Outcome> {
     match (one, other) {
         (Some(Outcome::Part(part)), _) | (_, Some(Outcome::Part(part))) => Some(Outcome::Part(part)),
         (None, _) | (_, None) => None,
@@ -328,8 +328,8 @@ mod tests {
             (first(7), Some(KEEPS_NOTHING), first(7)),
             (Some(KEEPS_NOTHING), Some(KEEPS_NOTHING), first(0)),
         ] {
-            assert_eq!(better(one.clone(), other.clone()), expected);
-            assert_eq!(better(other, one), expected);
+            assert_eq!(merge_outcomes(one.clone(), other.clone()), expected);
+            assert_eq!(merge_outcomes(other, one), expected);
         }
     }
 
@@ -338,17 +338,17 @@ mod tests {
         let member = MemberId::new(2).unwrap();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut silent = SilentMembers::default();
+        let mut silent = UnresponsiveMembers::default();
         for (seconds, expected) in [
-            (0, MemberSilence::MayBeRestarting),
-            (9, MemberSilence::MayBeRestarting),
-            (10, MemberSilence::JustOverdue),
-            (60, MemberSilence::Overdue),
-            (200, MemberSilence::MayBeRestarting),
+            (0, MemberOutageStage::MayBeRestarting),
+            (9, MemberOutageStage::MayBeRestarting),
+            (10, MemberOutageStage::JustOverdue),
+            (60, MemberOutageStage::Overdue),
+            (200, MemberOutageStage::MayBeRestarting),
         ] {
             assert_eq!(silent.failed(at(seconds), member), expected, "{seconds}");
         }
-        silent.answered(member);
-        assert_eq!(silent.failed(at(211), member), MemberSilence::MayBeRestarting);
+        silent.responded(member);
+        assert_eq!(silent.failed(at(211), member), MemberOutageStage::MayBeRestarting);
     }
 }

@@ -1,8 +1,8 @@
 //! Passes the results of operations from this node's replicator to the clients that wait for them.
 //!
-//! A client waits for a committed operation. The replicator is asked for the result at once, and answers when it has executed the
-//! operation, so that the node does not need to poll. If the stream to the replicator breaks, the node requests all outstanding
-//! results again on the next stream.
+//! A client waits for a committed operation. The result is requested at once, and the replicator responds when it has executed the
+//! operation, so that the node does not need to poll. If the stream to the replicator breaks, the node requests all outstanding results
+//! again on the next stream.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,23 +14,23 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::NotExecutedReason;
 use tokio::sync::{Notify, oneshot};
 
-use crate::telemetry::metrics::Level;
+use crate::telemetry::metrics::UnsignedGauge;
 
 /// Maximum number of clients that wait at the same time.
 pub(crate) const WAITING_MAX: usize = 1 << 15;
-/// Maximum number of results that the replicator owes: it accepts no more requests on a stream.
+/// Maximum number of outstanding results: the replicator accepts no more requests on a stream.
 const OUTSTANDING_MAX: usize = 1 << 16;
 /// Maximum number of results that a message requests.
 const REQUESTED_MAX: usize = 4_096;
 
-type OutcomeSender = oneshot::Sender<Outcome>;
+type ExecutionOutcomeSender = oneshot::Sender<OperationExecutionOutcome>;
 
 /// The outcome of an operation that the replicator is done with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct OperationExecutionOutcome {
     /// `None` without a known result.
     pub(crate) result: Option<Bytes>,
-    /// Whether it was given up instead of executed; `None` if that is unknown.
+    /// Whether the operation was skipped instead of executed; `None` if that is unknown.
     pub(crate) skipped: Option<bool>,
     /// Why the operation was not executed. It is `None` if it was, and also if the replicator is of an old version.
     pub(crate) not_executed: Option<NotExecutedReason>,
@@ -38,17 +38,17 @@ pub(crate) struct Outcome {
 
 /// The clients that wait for results. Clones share them.
 #[derive(Debug, Clone)]
-pub(crate) struct Results {
-    waiting: Arc<Mutex<Waiting>>,
+pub(crate) struct ExecutionResultWaiters {
+    waiting: Arc<Mutex<ResultWaitersState>>,
     /// Notified when there are results to request.
     wanted: Arc<Notify>,
-    count: Level,
+    count: UnsignedGauge,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    /// The waiting clients of each outstanding result. The list is empty if all clients of a requested result have given up.
-    answers: BTreeMap<OperationIndex, Vec<OutcomeSender>>,
+struct ResultWaitersState {
+    /// The waiting clients of each outstanding result. The list is empty if all clients of a requested result have cancelled.
+    senders: BTreeMap<OperationIndex, Vec<ExecutionOutcomeSender>>,
     /// Number of waiting clients.
     count: usize,
     /// Results that are not requested yet on the current stream.
@@ -61,20 +61,20 @@ struct Waiting {
     outcomes: Option<Arc<ExecutionOutcomes>>,
 }
 
-impl Waiting {
-    fn add(&mut self, index: OperationIndex, answer: OutcomeSender) -> bool {
+impl ResultWaitersState {
+    fn add(&mut self, index: OperationIndex, response: ExecutionOutcomeSender) -> bool {
         if self.count >= WAITING_MAX {
             self.remove_disconnected_clients();
         }
         if self.count >= WAITING_MAX {
             return false;
         }
-        let outstanding = self.answers.len();
-        match self.answers.entry(index) {
-            Entry::Occupied(mut answers) => answers.get_mut().push(answer),
+        let outstanding = self.senders.len();
+        match self.senders.entry(index) {
+            Entry::Occupied(mut responses) => responses.get_mut().push(response),
             Entry::Vacant(_) if outstanding >= OUTSTANDING_MAX => return false,
             Entry::Vacant(vacant) => {
-                vacant.insert(vec![answer]);
+                vacant.insert(vec![response]);
                 self.unrequested.insert(index);
             }
         }
@@ -84,25 +84,25 @@ impl Waiting {
 
     fn remove_disconnected_clients(&mut self) {
         let unrequested = &self.unrequested;
-        self.answers.retain(|index, answers| {
-            answers.retain(|answer| !answer.is_closed());
-            !answers.is_empty() || !unrequested.contains(index)
+        self.senders.retain(|index, responses| {
+            responses.retain(|response| !response.is_closed());
+            !responses.is_empty() || !unrequested.contains(index)
         });
-        self.count = self.answers.values().map(Vec::len).sum();
-        let answers = &self.answers;
-        self.unrequested.retain(|index| answers.contains_key(index));
+        self.count = self.senders.values().map(Vec::len).sum();
+        let responses = &self.senders;
+        self.unrequested.retain(|index| responses.contains_key(index));
     }
 
-    fn take(&mut self, index: OperationIndex) -> Vec<OutcomeSender> {
+    fn take(&mut self, index: OperationIndex) -> Vec<ExecutionOutcomeSender> {
         self.unrequested.remove(&index);
-        let answers = self.answers.remove(&index).unwrap_or_default();
-        self.count -= answers.len();
-        answers
+        let responses = self.senders.remove(&index).unwrap_or_default();
+        self.count -= responses.len();
+        responses
     }
 }
 
-impl Results {
-    pub(crate) fn new(count: Level) -> Self {
+impl ExecutionResultWaiters {
+    pub(crate) fn new(count: UnsignedGauge) -> Self {
         Self {
             waiting: Arc::default(),
             wanted: Arc::default(),
@@ -110,19 +110,22 @@ impl Results {
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, ResultWaitersState> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn publish(&self, waiting: &Waiting) {
+    fn publish(&self, waiting: &ResultWaitersState) {
         self.count.set(waiting.count as u64);
     }
 
     /// Waits for the result of a committed operation. Returns `None` if too many clients wait.
-    pub(crate) fn wait_for(&self, index: OperationIndex) -> Option<oneshot::Receiver<Outcome>> {
-        let (answer, result) = oneshot::channel();
+    pub(crate) fn wait_for(
+        &self,
+        index: OperationIndex,
+    ) -> Option<oneshot::Receiver<OperationExecutionOutcome>> {
+        let (response, result) = oneshot::channel();
         let mut waiting = self.waiting();
-        let accepted = waiting.add(index, answer);
+        let accepted = waiting.add(index, response);
         self.publish(&waiting);
         let has_results = waiting.has_results;
         let executed = waiting.executed;
@@ -131,18 +134,18 @@ impl Results {
             self.wanted.notify_one();
         } else if index <= executed {
             // The replicator has already reported this operation as executed, and will not report it again.
-            self.answer(index, &Outcome::default());
+            self.complete(index, &OperationExecutionOutcome::default());
         }
         accepted.then_some(result)
     }
 
     /// A new stream to the replicator is open. It is not known yet whether the replicator supports results.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn stream_opened(&self) {
         let mut waiting = self.waiting();
         waiting.has_results = false;
         waiting.executed = OperationIndex(0);
         waiting.outcomes = None;
-        waiting.unrequested = waiting.answers.keys().copied().collect();
+        waiting.unrequested = waiting.senders.keys().copied().collect();
         waiting.remove_disconnected_clients();
         self.publish(&waiting);
     }
@@ -191,18 +194,18 @@ impl Results {
     }
 
     /// Passes the result of an operation to the clients that wait for it.
-    pub(crate) fn answer(&self, index: OperationIndex, outcome: &Outcome) {
+    pub(crate) fn complete(&self, index: OperationIndex, outcome: &OperationExecutionOutcome) {
         let mut waiting = self.waiting();
-        let answers = waiting.take(index);
+        let responses = waiting.take(index);
         self.publish(&waiting);
         drop(waiting);
-        for answer in answers {
-            // The client may have given up.
-            let _ = answer.send(outcome.clone());
+        for response in responses {
+            // The client may have cancelled its request.
+            let _ = response.send(outcome.clone());
         }
     }
 
-    /// The replicator has executed all operations through this index. Without support for results, this answers the waiting clients.
+    /// The replicator has executed all operations through this index. Without support for results, this responds to the waiting clients.
     pub(crate) fn executed(&self, through: OperationIndex) {
         let mut waiting = self.waiting();
         waiting.executed = through;
@@ -210,13 +213,13 @@ impl Results {
             return;
         }
         let executed: Vec<_> = waiting
-            .answers
+            .senders
             .range(..=through)
             .map(|(index, _)| *index)
             .collect();
         drop(waiting);
         for index in executed {
-            self.answer(index, &Outcome::default());
+            self.complete(index, &OperationExecutionOutcome::default());
         }
     }
 }
@@ -227,15 +230,15 @@ mod tests {
 
     use super::*;
 
-    fn results() -> Results {
-        Results::new(Level::default())
+    fn results() -> ExecutionResultWaiters {
+        ExecutionResultWaiters::new(UnsignedGauge::default())
     }
 
     #[test]
     fn result_is_requested_once_per_stream_and_passed_to_all_clients() {
         let results = results();
         let mut first = results.wait_for(OperationIndex(5)).unwrap();
-        results.begin();
+        results.stream_opened();
         assert!(
             results.take_unrequested().is_empty(),
             "it is not known yet whether the replicator supports results"
@@ -251,40 +254,40 @@ mod tests {
             Err(TryRecvError::Empty),
             "the result has not arrived yet"
         );
-        let done = Outcome {
+        let done = OperationExecutionOutcome {
             result: Some("done".into()),
             skipped: Some(false),
             not_executed: None,
         };
-        results.answer(OperationIndex(5), &done);
-        results.answer(OperationIndex(4), &Outcome::default());
+        results.complete(OperationIndex(5), &done);
+        results.complete(OperationIndex(4), &OperationExecutionOutcome::default());
         for result in [&mut first, &mut second] {
             assert_eq!(result.try_recv(), Ok(done.clone()));
         }
         // Outstanding results are requested again on the next stream.
-        results.begin();
+        results.stream_opened();
         results.set_has_results();
         assert_eq!(results.take_unrequested(), [OperationIndex(3)]);
-        results.answer(OperationIndex(3), &Outcome::default());
-        assert_eq!(third.try_recv(), Ok(Outcome::default()));
+        results.complete(OperationIndex(3), &OperationExecutionOutcome::default());
+        assert_eq!(third.try_recv(), Ok(OperationExecutionOutcome::default()));
         assert_eq!(results.count.get(), 0);
     }
 
     #[test]
     fn clients_get_no_result_from_a_replicator_without_results() {
         let results = results();
-        results.begin();
+        results.stream_opened();
         let mut first = results.wait_for(OperationIndex(5)).unwrap();
         let mut second = results.wait_for(OperationIndex(6)).unwrap();
         results.executed(OperationIndex(5));
-        assert_eq!(first.try_recv(), Ok(Outcome::default()));
+        assert_eq!(first.try_recv(), Ok(OperationExecutionOutcome::default()));
         assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
-        // A later client is answered at once, until a new stream opens and nothing is known to be executed.
+        // A later client gets its response at once, until a new stream opens and nothing is known to be executed.
         assert_eq!(
             results.wait_for(OperationIndex(4)).unwrap().try_recv(),
-            Ok(Outcome::default())
+            Ok(OperationExecutionOutcome::default())
         );
-        results.begin();
+        results.stream_opened();
         assert_eq!(
             results.wait_for(OperationIndex(4)).unwrap().try_recv(),
             Err(TryRecvError::Empty)
@@ -294,7 +297,7 @@ mod tests {
     #[test]
     fn number_of_waiting_clients_is_limited_and_disconnected_clients_free_space() {
         let results = results();
-        results.begin();
+        results.stream_opened();
         results.set_has_results();
         let last = OperationIndex(u64::try_from(WAITING_MAX).unwrap());
         let mut waiting: Vec<_> = (1..=last.0)
@@ -315,7 +318,7 @@ mod tests {
     #[test]
     fn requested_results_count_towards_the_limit_after_their_clients_disconnect() {
         let results = results();
-        results.begin();
+        results.stream_opened();
         results.set_has_results();
         let most = OperationIndex(u64::try_from(OUTSTANDING_MAX).unwrap());
         let mut requested = 0;
@@ -331,15 +334,15 @@ mod tests {
             "that result is already requested"
         );
         assert!(results.take_unrequested().is_empty());
-        results.answer(OperationIndex(1), &Outcome::default());
+        results.complete(OperationIndex(1), &OperationExecutionOutcome::default());
         let mut waiting = results.wait_for(most + 1).unwrap();
         assert_eq!(results.take_unrequested(), [most + 1]);
         // A new stream requests only the results for which clients still wait.
-        results.begin();
+        results.stream_opened();
         results.set_has_results();
         assert_eq!(results.take_unrequested(), [most + 1]);
-        results.answer(most + 1, &Outcome::default());
-        assert_eq!(waiting.try_recv(), Ok(Outcome::default()));
+        results.complete(most + 1, &OperationExecutionOutcome::default());
+        assert_eq!(waiting.try_recv(), Ok(OperationExecutionOutcome::default()));
         assert_eq!(results.count.get(), 0);
     }
 }

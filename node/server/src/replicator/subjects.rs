@@ -9,16 +9,16 @@ use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::handle::Handle;
-use crate::replicator::history::Connected;
-use crate::telemetry::metrics::Metrics;
+use crate::handle::NodeCoreHandle;
+use crate::replicator::hashes::OptionalReplicatorClient;
+use crate::telemetry::metrics::NodeMetrics;
 
 /// Maximum number of queued lookups: more than the core lets wait.
 const LOOKUPS_MAX: usize = 8_192;
-/// Submissions do not wait longer for a replicator that lags, hangs or restarts. They are then refused, and clients retry them.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Submissions do not wait longer for a replicator that lags, hangs or restarts. They are then rejected, and clients retry them.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-struct Lookup {
+struct QueuedSubjectLookup {
     id: LookupId,
     through: OperationIndex,
     conditions: Vec<Condition>,
@@ -26,35 +26,39 @@ struct Lookup {
 }
 
 /// Takes the lookups of the core.
-pub(crate) struct Subjects {
-    lookups: mpsc::Sender<Lookup>,
+pub(crate) struct SubjectLookupClient {
+    lookups: mpsc::Sender<QueuedSubjectLookup>,
 }
 
-impl Subjects {
-    /// Starts a task that passes the answers to the core, and ends when this is dropped.
-    pub(crate) fn start(core: Handle, replicator: watch::Receiver<Connected>, metrics: Metrics) -> Self {
+impl SubjectLookupClient {
+    /// Starts a task that passes the responses to the core, and ends when this is dropped.
+    pub(crate) fn start(
+        core: NodeCoreHandle,
+        replicator: watch::Receiver<OptionalReplicatorClient>,
+        metrics: NodeMetrics,
+    ) -> Self {
         let (lookups, queue) = mpsc::channel(LOOKUPS_MAX);
-        tokio::spawn(answer(queue, core, replicator, metrics));
+        tokio::spawn(serve_lookups(queue, core, replicator, metrics));
         Self { lookups }
     }
 
-    /// Queues a lookup, which is then always answered; false if there is no space.
-    pub(crate) fn ask(&self, id: LookupId, through: OperationIndex, conditions: Vec<Condition>) -> bool {
-        let lookup = Lookup {
+    /// Queues a lookup, which then always gets a response; false if there is no space.
+    pub(crate) fn request(&self, id: LookupId, through: OperationIndex, conditions: Vec<Condition>) -> bool {
+        let lookup = QueuedSubjectLookup {
             id,
             through,
             conditions,
-            deadline: Instant::now() + ANSWER_MAX,
+            deadline: Instant::now() + RESPONSE_TIMEOUT,
         };
         self.lookups.try_send(lookup).is_ok()
     }
 }
 
-async fn answer(
-    mut queue: mpsc::Receiver<Lookup>,
-    core: Handle,
-    mut replicator: watch::Receiver<Connected>,
-    metrics: Metrics,
+async fn serve_lookups(
+    mut queue: mpsc::Receiver<QueuedSubjectLookup>,
+    core: NodeCoreHandle,
+    mut replicator: watch::Receiver<OptionalReplicatorClient>,
+    metrics: NodeMetrics,
 ) {
     while let Some(oldest) = queue.recv().await {
         let mut conditions = oldest.conditions.len();
@@ -91,22 +95,22 @@ async fn reply_in_time<F: Future>(
     mut reply: impl FnMut(LookupId, Option<Found>) -> F,
 ) {
     let mut search = std::pin::pin!(search);
-    let mut answers = None;
+    let mut responses = None;
     for (expired, (id, deadline)) in waiting.into_iter().enumerate() {
-        if answers.is_none()
+        if responses.is_none()
             && let Ok(found) = tokio::time::timeout_at(deadline, &mut search).await
         {
-            answers = Some(found.unwrap_or_default().into_iter().skip(expired));
+            responses = Some(found.unwrap_or_default().into_iter().skip(expired));
         }
-        reply(id, answers.as_mut().and_then(Iterator::next)).await;
+        reply(id, responses.as_mut().and_then(Iterator::next)).await;
     }
 }
 
-/// The answer to each lookup, whose conditions it takes; `None` if a call fails. After several calls, only the range that all have searched
+/// The response to each lookup, whose conditions it takes; `None` if a call fails. After several calls, only the range that all have searched
 /// counts.
 async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
     cluster_id: u64,
-    batch: &mut [Lookup],
+    batch: &mut [QueuedSubjectLookup],
     call: impl Fn(v1::LookUpSubjectsRequest) -> F,
 ) -> Option<Vec<Found>> {
     let through = batch.iter().map(|lookup| lookup.through).max()?.0;
@@ -154,12 +158,12 @@ mod tests {
 
     use super::*;
 
-    fn lookup(through: u64, since: Range<u64>) -> Lookup {
+    fn lookup(through: u64, since: Range<u64>) -> QueuedSubjectLookup {
         let condition = |since| Condition {
             subject: "s".to_owned(),
             unchanged_since: OperationIndex(since),
         };
-        Lookup {
+        QueuedSubjectLookup {
             id: 1,
             through: OperationIndex(through),
             conditions: since.map(condition).collect(),
@@ -212,7 +216,7 @@ mod tests {
             ready(())
         };
         let now = Instant::now();
-        reply_in_time(vec![(1, now), (2, now + 30 * ANSWER_MAX)], search, reply).await;
+        reply_in_time(vec![(1, now), (2, now + 30 * RESPONSE_TIMEOUT)], search, reply).await;
         assert_eq!(replies, [(1, None), (2, Some(found(2)))]);
     }
 

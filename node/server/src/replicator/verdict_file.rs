@@ -11,10 +11,10 @@ use tokio::io::AsyncWriteExt as _;
 /// The name of the file. It contains the cluster's ID and the index of the operation whose result differs, both in decimal.
 const NAME: &str = "minority-result";
 
-pub(crate) struct VerdictFile(PathBuf);
+pub(crate) struct DivergenceVerdictFile(PathBuf);
 
-impl VerdictFile {
-    pub(crate) fn within(data_dir: &Path) -> Self {
+impl DivergenceVerdictFile {
+    pub(crate) fn in_directory(data_dir: &Path) -> Self {
         Self(data_dir.join(NAME))
     }
 

@@ -22,24 +22,24 @@ const SAMPLES_MAX: usize = 256;
 
 /// An index, and the time at which it was observed.
 #[derive(Debug, Clone, Copy, Default)]
-struct Sample {
+struct TimedIndexSample {
     index: OperationIndex,
     at: MonotonicTime,
 }
 
 /// The operations that wait for the replicator.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct ExecutionBacklogTracker {
     /// Samples of the commit index, oldest first. There are none while nothing waits.
-    commits: VecDeque<Sample>,
+    commits: VecDeque<TimedIndexSample>,
     committed: OperationIndex,
     /// The executed index, and since when operations have waited at it.
-    executed: Sample,
+    executed: TimedIndexSample,
     /// Two earlier values of `executed`, the older first.
-    earlier: [Sample; 2],
+    earlier: [TimedIndexSample; 2],
 }
 
-impl Backlog {
+impl ExecutionBacklogTracker {
     /// `executed` is `None` while the replicator is not connected.
     pub(crate) fn observe(
         &mut self,
@@ -53,13 +53,13 @@ impl Backlog {
         };
         self.committed = committed;
         if self.commits.is_empty() || executed < self.executed.index {
-            self.executed = Sample {
+            self.executed = TimedIndexSample {
                 index: executed,
                 at: now,
             };
             self.earlier = [self.executed; 2];
         } else if executed > self.executed.index {
-            self.executed = Sample {
+            self.executed = TimedIndexSample {
                 index: executed,
                 at: now,
             };
@@ -73,9 +73,9 @@ impl Backlog {
             .pop_front_if(|sample| sample.index <= executed)
             .is_some()
         {}
-        let is_due = |last: &Sample| committed > last.index && now - last.at >= SAMPLE_INTERVAL;
+        let is_due = |last: &TimedIndexSample| committed > last.index && now - last.at >= SAMPLE_INTERVAL;
         if self.commits.back().is_none_or(is_due) {
-            self.commits.push_back(Sample {
+            self.commits.push_back(TimedIndexSample {
                 index: committed,
                 at: now,
             });
@@ -125,7 +125,7 @@ mod tests {
 
     /// The report after so many seconds, given the committed and the executed index at each second.
     fn after(seconds: u64, indexes: impl Fn(u64) -> (u64, u64)) -> Option<ExecutionBacklog> {
-        let mut backlog = Backlog::default();
+        let mut backlog = ExecutionBacklogTracker::default();
         let at = |second| MonotonicTime(0) + Duration::from_secs(second);
         for second in 0..=seconds {
             let (committed, executed) = indexes(second);
@@ -142,8 +142,8 @@ mod tests {
     #[test]
     fn pace_depends_on_time_and_not_on_the_number_of_operations() {
         use ExecutionPace::{Behind, KeepsUp, Stalled};
-        type Indexes = fn(u64) -> (u64, u64);
-        let cases: [(&str, u64, Indexes, Option<ExecutionPace>); 8] = [
+        type BacklogScenario = fn(u64) -> (u64, u64);
+        let cases: [(&str, u64, BacklogScenario, Option<ExecutionPace>); 8] = [
             ("idle", 600, |_| (5, 5), None),
             (
                 "the first operation after a pause",

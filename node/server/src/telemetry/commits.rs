@@ -9,16 +9,16 @@ use raftlog_trace::{Kind, Span, TraceContext, operations};
 
 use raftlog_core::{Node, Outline, Role};
 
-use super::timings::CommitTimes;
+use super::timings::CommitLatencyTotals;
 
 /// Follows operations from their append to their commit. The leader's limit on uncommitted operations also bounds the queues here.
 #[derive(Default)]
-pub(crate) struct Commits {
+pub(crate) struct CommitLatencyTracker {
     /// The last operation of each batch, and the time of its append.
     batches: VecDeque<(OperationIndex, MonotonicTime)>,
     /// The last operation of each traced request, and its span.
     spans: VecDeque<(Term, OperationIndex, Span)>,
-    pub(crate) times: CommitTimes,
+    pub(crate) times: CommitLatencyTotals,
 }
 
 /// The index that the next operation in the log will have.
@@ -28,8 +28,8 @@ pub(crate) fn next_index(node: &Node) -> OperationIndex {
     }) + 1
 }
 
-impl Commits {
-    /// Traces the operations from `first` on, which a request has just appended. Refused and repeated requests append none. Call it
+impl CommitLatencyTracker {
+    /// Traces the operations from `first` on, which a request has just appended. Rejected and repeated requests append none. Call it
     /// before the node's outputs are carried out, so that every message with these operations has their context.
     pub(crate) fn trace(&mut self, node: &Node, first: OperationIndex, parent: &TraceContext) {
         let next = next_index(node);
@@ -46,7 +46,7 @@ impl Commits {
         }
     }
 
-    /// Takes the outlines before and after a batch of inputs, and the time of the batch.
+    /// Takes the status summaries before and after a batch of inputs, and the time of the batch.
     pub(crate) fn observe(
         &mut self,
         before: &Outline,

@@ -45,15 +45,15 @@ impl fmt::Display for MemberName {
     }
 }
 
-/// The lines that are printed for each request. Each kind is a [`Story`], which limits its rate.
+/// The lines that are printed for each request. Each kind has its own rate limit.
 #[derive(Debug, Clone)]
-pub(crate) struct Stories {
-    pub(crate) submit: RateLimitedLog<Submit>,
-    pub(crate) forward: RateLimitedLog<Forward>,
-    pub(crate) replicate: RateLimitedLog<Replicate>,
+pub(crate) struct RateLimitedRequestLogs {
+    pub(crate) submit: RateLimitedLog<SubmitLogLine>,
+    pub(crate) forward: RateLimitedLog<ForwardLogLine>,
+    pub(crate) replicate: RateLimitedLog<ReplicatorFeedLogLine>,
 }
 
-impl Stories {
+impl RateLimitedRequestLogs {
     pub(crate) fn new(suppressed: &SuppressedLineMetrics, runtime: &Handle) -> Self {
         Self {
             submit: RateLimitedLog::new(suppressed, runtime.clone()),
@@ -72,14 +72,14 @@ impl Stories {
 
 /// A client has called this node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Submit {
+pub(crate) struct SubmitLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) method: &'static str,
 }
 
-impl RateLimitedLine for Submit {}
+impl RateLimitedLine for SubmitLogLine {}
 
-impl fmt::Display for Submit {
+impl fmt::Display for SubmitLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -91,18 +91,18 @@ impl fmt::Display for Submit {
 
 /// This node forwards a request to the leader.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Forward {
+pub(crate) struct ForwardLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) leader: NodeNumber,
 }
 
-impl RateLimitedLine for Forward {
+impl RateLimitedLine for ForwardLogLine {
     fn peer(&self) -> Option<NodeNumber> {
         Some(self.leader)
     }
 }
 
-impl fmt::Display for Forward {
+impl fmt::Display for ForwardLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -114,14 +114,14 @@ impl fmt::Display for Forward {
 
 /// This node sends operations or a commit index to its replicator.
 #[derive(Debug, Clone)]
-pub(crate) struct Replicate {
+pub(crate) struct ReplicatorFeedLogLine {
     pub(crate) node: NodeNumber,
     pub(crate) replicator: std::sync::Arc<str>,
 }
 
-impl RateLimitedLine for Replicate {}
+impl RateLimitedLine for ReplicatorFeedLogLine {}
 
-impl fmt::Display for Replicate {
+impl fmt::Display for ReplicatorFeedLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -186,9 +186,9 @@ mod tests {
 
     /// Collects the target of every event.
     #[derive(Default)]
-    struct Targets(Mutex<Vec<String>>);
+    struct LogTargetCollector(Mutex<Vec<String>>);
 
-    impl Subscriber for Targets {
+    impl Subscriber for LogTargetCollector {
         fn enabled(&self, _: &Metadata<'_>) -> bool {
             true
         }
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn log_filters_find_lines_about_messages_by_their_module() {
-        let targets = Arc::new(Targets::default());
+        let targets = Arc::new(LogTargetCollector::default());
         tracing::subscriber::with_default(Arc::clone(&targets), || {
             sends_heartbeat(1, MemberName::Node(2), Term(1));
             runs_append_entries(2, MemberName::Node(1), Term(1));
@@ -227,7 +227,7 @@ mod tests {
     fn lines_have_the_documented_text() {
         for (line, expected) in [
             (
-                Submit {
+                SubmitLogLine {
                     node: 1,
                     method: "SubmitClientRequest",
                 }
@@ -235,11 +235,11 @@ mod tests {
                 "Node 1 runs RPC SubmitClientRequest called by a client.",
             ),
             (
-                Forward { node: 1, leader: 2 }.to_string(),
+                ForwardLogLine { node: 1, leader: 2 }.to_string(),
                 "Node 1 forwards client req to Leader 2",
             ),
             (
-                Replicate {
+                ReplicatorFeedLogLine {
                     node: 1,
                     replicator: "q4node1".into(),
                 }

@@ -20,125 +20,125 @@ use raftlog_time::UnixMicros;
 use raftlog_core::{HistoryState, Role, Status};
 
 /// An unsigned gauge.
-pub(crate) type Level = Gauge<u64, AtomicU64>;
+pub(crate) type UnsignedGauge = Gauge<u64, AtomicU64>;
 
 /// A gauge of seconds.
-type Seconds = Gauge<f64, AtomicU64>;
+type SecondsGauge = Gauge<f64, AtomicU64>;
 
 /// Label `reason`: the reason of an error, as in `google.rpc.ErrorInfo`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct Reason {
+pub(crate) struct ErrorReasonLabel {
     pub(crate) reason: String,
 }
 
 /// Label `node`: a peer's number.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct Peer {
+pub(crate) struct PeerLabel {
     pub(crate) node: NodeNumber,
 }
 
 /// Label `op`: write, create, fill, read, replace, remove.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct DiskOp {
+pub(crate) struct DiskOpLabel {
     pub(crate) op: &'static str,
 }
 
 /// Label `by`: lease or round.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct AnsweredBy {
+pub(crate) struct ReadMethodLabel {
     pub(crate) by: &'static str,
 }
 
-/// Label `outcome`: answered, or the reason of a refusal.
+/// Label `outcome`: answered, or the reason of a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct QueryOutcome {
+pub(crate) struct QueryOutcomeLabel {
     pub(crate) outcome: String,
 }
 
-/// Label `outcome`: committed, or the reason of a refusal.
+/// Label `outcome`: committed, or the reason of a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct SubmissionOutcome {
+struct SubmissionOutcomeLabel {
     outcome: Cow<'static, str>,
 }
 
 raftlog_metrics::declare! {
     /// All metrics of a node.
-    pub(crate) struct Metrics {
+    pub(crate) struct NodeMetrics {
         /// Current term
-        term: Level = "raftlog_node_term",
+        term: UnsignedGauge = "raftlog_node_term",
         /// Feature level of the cluster, as known to this node; 0 while unformed
-        feature_level: Level = "raftlog_node_feature_level",
+        feature_level: UnsignedGauge = "raftlog_node_feature_level",
         /// Highest feature level that this node supports
-        feature_level_supported: Level = "raftlog_node_feature_level_supported",
+        feature_level_supported: UnsignedGauge = "raftlog_node_feature_level_supported",
         /// 1 while this node leads and cannot raise the feature level, because a member or its replicator is older or does not answer
-        feature_level_held_back: Level = "raftlog_node_feature_level_held_back",
+        feature_level_held_back: UnsignedGauge = "raftlog_node_feature_level_held_back",
         /// On the leader: how far the wall clock of a member is ahead of the leader's; negative if it is behind
-        clock_offset_seconds: Family<Peer, Seconds> = "raftlog_node_clock_offset_seconds",
+        clock_offset_seconds: Family<PeerLabel, SecondsGauge> = "raftlog_node_clock_offset_seconds",
         /// On the leader: how far the time of the log is ahead of the members' wall clocks; negative until it follows a jump. 0 on other nodes
-        log_time_offset_seconds: Seconds = "raftlog_node_log_time_offset_seconds",
+        log_time_offset_seconds: SecondsGauge = "raftlog_node_log_time_offset_seconds",
         /// 1 while this node leads
-        is_leader: Level = "raftlog_node_is_leader",
+        is_leader: UnsignedGauge = "raftlog_node_is_leader",
         /// 1 while this node hears from an elected leader, or leads with the contact of a majority
-        has_live_leader: Level = "raftlog_node_has_live_leader",
+        has_live_leader: UnsignedGauge = "raftlog_node_has_live_leader",
         /// Members that this node fails to reach, or whose names cannot be resolved
-        unreachable_members: Level = "raftlog_node_unreachable_members",
+        unreachable_members: UnsignedGauge = "raftlog_node_unreachable_members",
         /// 1 while the replicator is connected
-        replicator_connected: Level = "raftlog_node_replicator_connected",
+        replicator_connected: UnsignedGauge = "raftlog_node_replicator_connected",
         /// Last committed operation index
-        commit_index: Level = "raftlog_node_commit_index",
+        commit_index: UnsignedGauge = "raftlog_node_commit_index",
         /// Last operation index that the leaders' replicators have executed, according to the log; 0 if every replicator executes
-        progress_mark_index: Level = "raftlog_node_progress_mark_index",
+        progress_mark_index: UnsignedGauge = "raftlog_node_progress_mark_index",
         /// Last operation index in the log
-        last_index: Level = "raftlog_node_last_index",
+        last_index: UnsignedGauge = "raftlog_node_last_index",
         /// Last operation index on this node's disk
-        persisted_index: Level = "raftlog_node_persisted_index",
+        persisted_index: UnsignedGauge = "raftlog_node_persisted_index",
         /// Last operation index that the replicator has executed
-        replicator_executed_index: Level = "raftlog_node_replicator_executed_index",
+        replicator_executed_index: UnsignedGauge = "raftlog_node_replicator_executed_index",
         /// Bytes of the log's entries kept in memory
-        memory_bytes: Level = "raftlog_node_log_memory_bytes",
+        memory_bytes: UnsignedGauge = "raftlog_node_log_memory_bytes",
         /// Bytes of the log on disk
-        disk_bytes: Level = "raftlog_node_log_disk_bytes",
+        disk_bytes: UnsignedGauge = "raftlog_node_log_disk_bytes",
         /// Segments of the log on disk
-        disk_segments: Level = "raftlog_node_log_disk_segments",
+        disk_segments: UnsignedGauge = "raftlog_node_log_disk_segments",
         /// Bytes appended to the log that are not on disk yet
-        pending_bytes: Level = "raftlog_node_log_pending_bytes",
+        pending_bytes: UnsignedGauge = "raftlog_node_log_pending_bytes",
         /// 1 while this node's disk is full
-        disk_full: Level = "raftlog_node_disk_full",
+        disk_full: UnsignedGauge = "raftlog_node_disk_full",
         /// Size of the volume with the data directory
-        volume_bytes: Level = "raftlog_node_disk_bytes",
+        volume_bytes: UnsignedGauge = "raftlog_node_disk_bytes",
         /// Bytes on the volume with the data directory that processes can still use
-        volume_free_bytes: Level = "raftlog_node_disk_free_bytes",
+        volume_free_bytes: UnsignedGauge = "raftlog_node_disk_free_bytes",
         /// Approximate bytes of the log on disk, which decide when snapshots are taken and when the log is full
-        log_bytes: Level = "raftlog_node_log_bytes",
+        log_bytes: UnsignedGauge = "raftlog_node_log_bytes",
         /// 1 while submissions are refused because the log cannot be compacted until the replicator has executed more
-        log_full: Level = "raftlog_node_log_full",
+        log_full: UnsignedGauge = "raftlog_node_log_full",
         /// First operation index in the log; earlier operations are in a snapshot
-        log_first_index: Level = "raftlog_node_log_first_index",
+        log_first_index: UnsignedGauge = "raftlog_node_log_first_index",
         /// 1 with `--retain-all`
-        retain_all: Level = "raftlog_node_retain_all",
+        retain_all: UnsignedGauge = "raftlog_node_retain_all",
         /// First operation index of the member's history, whose older part may be only in the replicator
-        history_first_index: Level = "raftlog_node_history_first_index",
+        history_first_index: UnsignedGauge = "raftlog_node_history_first_index",
         /// With `--retain-all`: 1 while this member is known to have every operation from the beginning of its history to its commit index
-        history_intact: Level = "raftlog_node_history_intact",
+        history_intact: UnsignedGauge = "raftlog_node_history_intact",
         /// 1 while this member lacks history that it cannot copy, or a chunk of its replicator is damaged
-        history_incomplete: Level = "raftlog_node_history_incomplete",
+        history_incomplete: UnsignedGauge = "raftlog_node_history_incomplete",
         /// Operations that this member has yet to copy from other members
-        history_copy_remaining: Level = "raftlog_node_history_copy_remaining_operations",
+        history_copy_remaining: UnsignedGauge = "raftlog_node_history_copy_remaining_operations",
         /// Index of the last `$erase` operation that this member's replicator has committed
-        last_erasure: Level = "raftlog_node_last_erasure_index",
+        last_erasure: UnsignedGauge = "raftlog_node_last_erasure_index",
         /// Node and replicator have removed the data of all erasures up to this index
-        erased_through: Level = "raftlog_node_erased_through_index",
+        erased_through: UnsignedGauge = "raftlog_node_erased_through_index",
         /// Erasures that wait for their pass in this member's replicator, of at most 10,000
-        pending_erasures: Level = "raftlog_node_pending_erasures",
+        pending_erasures: UnsignedGauge = "raftlog_node_pending_erasures",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
-        unverified_bytes: Level = "raftlog_node_log_unverified_bytes",
+        unverified_bytes: UnsignedGauge = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
-        snapshot_index: Level = "raftlog_node_snapshot_index",
+        snapshot_index: UnsignedGauge = "raftlog_node_snapshot_index",
         /// Bytes of snapshots on disk
-        snapshot_bytes: Level = "raftlog_node_snapshot_bytes",
+        snapshot_bytes: UnsignedGauge = "raftlog_node_snapshot_bytes",
         /// 1 while this node gets no new snapshots, because the executor's state cannot be copied or stored; then the log grows until it
         /// is full
-        snapshots_failing: Level = "raftlog_node_snapshots_failing",
+        snapshots_failing: UnsignedGauge = "raftlog_node_snapshots_failing",
         /// Attempts at a snapshot that failed
         snapshot_failures: Counter = "raftlog_node_snapshot_failures",
         /// Snapshots taken
@@ -146,67 +146,67 @@ raftlog_metrics::declare! {
         /// Time from the replicator's answer until a snapshot is on disk
         snapshot_seconds: Histogram = "raftlog_node_snapshot_seconds" with Histogram::new(exponential_buckets(0.001, 4.0, 10)),
         /// 1 while this node's disk has completed no operation for longer than the minimum election timeout
-        disk_stalled: Level = "raftlog_node_disk_stalled",
+        disk_stalled: UnsignedGauge = "raftlog_node_disk_stalled",
         /// 1 while this node leads and refuses submissions because its disk is full, or those of too many other members
-        lacks_room: Level = "raftlog_node_lacks_room",
+        lacks_room: UnsignedGauge = "raftlog_node_lacks_room",
         /// Bytes of entries sent to a follower and not acknowledged yet
-        follower_in_flight_bytes: Family<Peer, Level> = "raftlog_node_follower_in_flight_bytes",
+        follower_in_flight_bytes: Family<PeerLabel, UnsignedGauge> = "raftlog_node_follower_in_flight_bytes",
         /// Entries that the leader does not compact because a follower still needs them to catch up
-        follower_log_kept_entries: Family<Peer, Level> = "raftlog_node_follower_log_kept_entries",
+        follower_log_kept_entries: Family<PeerLabel, UnsignedGauge> = "raftlog_node_follower_log_kept_entries",
         /// 1 while a follower reports to the leader that its replicator cannot execute operations
-        follower_execution_fails: Family<Peer, Level> = "raftlog_node_follower_execution_fails",
+        follower_execution_fails: Family<PeerLabel, UnsignedGauge> = "raftlog_node_follower_execution_fails",
         /// Elections in which this node was a candidate
         elections: Counter = "raftlog_node_elections",
         /// Times that this node learned of a new leader
         leader_changes: Counter = "raftlog_node_leader_changes",
         /// Linearizable reads answered as leader, by lease or after a round to a majority
-        reads: Family<AnsweredBy, Counter> = "raftlog_node_reads",
+        reads: Family<ReadMethodLabel, Counter> = "raftlog_node_reads",
         /// Client sessions in the cluster
-        sessions: Level = "raftlog_node_sessions",
+        sessions: UnsignedGauge = "raftlog_node_sessions",
         /// Approximate memory that client sessions take on this node
-        session_bytes: Level = "raftlog_node_session_bytes",
+        session_bytes: UnsignedGauge = "raftlog_node_session_bytes",
         /// Client sessions evicted because others were used more recently
         sessions_evicted: Counter = "raftlog_node_sessions_evicted",
         /// Times that a client session forgot all but its last answers, because the sessions reached their memory limit
         session_answers_forgotten: Counter = "raftlog_node_session_answers_forgotten",
         /// Idempotency keys that the cluster keeps
-        idempotency_keys: Level = "raftlog_node_idempotency_keys",
+        idempotency_keys: UnsignedGauge = "raftlog_node_idempotency_keys",
         /// Keys that have expired by the time of the log, and that this node keeps in case that time has jumped
-        idempotency_keys_spared: Level = "raftlog_node_idempotency_keys_spared",
+        idempotency_keys_spared: UnsignedGauge = "raftlog_node_idempotency_keys_spared",
         /// Age of the oldest idempotency key, at most 24 hours; 0 without keys. At the limit of keys, a later retry is appended again
-        idempotency_key_oldest_age_seconds: Seconds = "raftlog_node_idempotency_key_oldest_age_seconds",
+        idempotency_key_oldest_age_seconds: SecondsGauge = "raftlog_node_idempotency_key_oldest_age_seconds",
         /// Subjects whose last operation this leader has in memory to check conditions, approximately
-        condition_subjects: Level = "raftlog_node_condition_subjects",
+        condition_subjects: UnsignedGauge = "raftlog_node_condition_subjects",
         /// Ticks that this node has appended as the leader, for deadlines of its state machine
         ticks: Counter = "raftlog_node_ticks",
         /// Outputs of the state machine that the cluster has appended, as far as this node's log goes
-        outputs_appended: Level = "raftlog_node_outputs_appended",
+        outputs_appended: UnsignedGauge = "raftlog_node_outputs_appended",
         /// Outputs in the queue of this member's state machine that the log does not have yet; 0 while the state machine is not connected
-        outputs_queued: Level = "raftlog_node_outputs_queued",
+        outputs_queued: UnsignedGauge = "raftlog_node_outputs_queued",
         /// Consumers in the cluster
-        consumers: Level = "raftlog_node_consumers",
+        consumers: UnsignedGauge = "raftlog_node_consumers",
         /// Size of the table of consumers, which every snapshot contains
-        consumer_table_bytes: Level = "raftlog_node_consumer_table_bytes",
+        consumer_table_bytes: UnsignedGauge = "raftlog_node_consumer_table_bytes",
         /// Checkpoints of consumers that this node has appended as the leader
         consumer_checkpoints: Counter = "raftlog_node_consumer_checkpoints",
         /// Bytes of the checkpoints of consumers that this node has appended as the leader
         consumer_checkpoint_bytes: Counter = "raftlog_node_consumer_checkpoint_bytes",
         /// 1 while this node leads and appends no checkpoints of consumers, because a log or disk is nearly full
-        consumer_checkpoints_paused: Level = "raftlog_node_consumer_checkpoints_paused",
+        consumer_checkpoints_paused: UnsignedGauge = "raftlog_node_consumer_checkpoints_paused",
         /// Requests whose conditions wait for the index of this leader's replicator
-        subject_lookups_waiting: Level = "raftlog_node_subject_lookups_waiting",
+        subject_lookups_waiting: UnsignedGauge = "raftlog_node_subject_lookups_waiting",
         /// Times that this leader has asked its replicator for the subjects of a request
         pub(crate) subject_lookups: Counter = "raftlog_node_subject_lookups",
         /// Lookups of subjects that the replicator of this leader did not answer in time
         pub(crate) subject_lookup_failures: Counter = "raftlog_node_subject_lookup_failures",
         /// Submissions of Append that this node has answered as leader: committed, which includes repeats, or by reason
-        submissions: Family<SubmissionOutcome, Counter> = "raftlog_node_submissions",
+        submissions: Family<SubmissionOutcomeLabel, Counter> = "raftlog_node_submissions",
         /// Proposals passed to the consensus core
         pub(crate) proposals: Counter = "raftlog_node_proposals",
         /// Client requests that failed, by reason
-        pub(crate) refusals: Family<Reason, Counter> = "raftlog_node_refusals",
+        pub(crate) refusals: Family<ErrorReasonLabel, Counter> = "raftlog_node_refusals",
         /// Queries answered by the replicator's executor, or refused, by reason
-        queries: Family<QueryOutcome, Counter> = "raftlog_node_queries",
+        queries: Family<QueryOutcomeLabel, Counter> = "raftlog_node_queries",
         /// Duration of queries, including refused queries
         query_seconds: Histogram = "raftlog_node_query_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
         /// Time from append to commit on the leader, for each batch of operations
@@ -214,9 +214,9 @@ raftlog_metrics::declare! {
         /// Queries that another member has answered, because this node's state machine was absent, differed or was late
         pub(crate) queries_forwarded: Counter = "raftlog_node_queries_forwarded",
         /// Queries in progress
-        pub(crate) queries_in_flight: Level = "raftlog_node_queries_in_flight",
+        pub(crate) queries_in_flight: UnsignedGauge = "raftlog_node_queries_in_flight",
         /// Calls of `GetStatus` that wait for the status of another member
-        pub(crate) member_statuses_in_flight: Level = "raftlog_node_member_statuses_in_flight",
+        pub(crate) member_statuses_in_flight: UnsignedGauge = "raftlog_node_member_statuses_in_flight",
         /// Client requests forwarded to the leader
         pub(crate) forwards: Counter = "raftlog_node_forwards",
         /// Repeated sequences whose first operation this leader had compacted, and asked its replicator for
@@ -224,43 +224,43 @@ raftlog_metrics::declare! {
         /// Of these, the sequences that were acknowledged without a comparison, because the replicator lacked the operation or did not answer
         pub(crate) history_misses: Counter = "raftlog_node_history_misses",
         /// Bytes of client requests in progress
-        pub(crate) requests_in_flight_bytes: Level = "raftlog_node_requests_in_flight_bytes",
+        pub(crate) requests_in_flight_bytes: UnsignedGauge = "raftlog_node_requests_in_flight_bytes",
         /// Bytes of gRPC messages of clients that are arriving, or that wait for room among the requests in progress
         pub(crate) arriving_bytes: Gauge = "raftlog_node_arriving_bytes",
         /// Messages that were refused because they were slow to arrive, and others needed their memory
         pub(crate) arriving_evictions: Counter = "raftlog_node_arriving_evictions",
         /// Sum of the wide HTTP/2 windows that connections of clients have for each stream
-        pub(crate) leased_window_bytes: Level = "raftlog_node_leased_window_bytes",
+        pub(crate) leased_window_bytes: UnsignedGauge = "raftlog_node_leased_window_bytes",
         /// Bytes of client requests in progress that wait until earlier operations are committed
-        pub(crate) held_bytes: Level = "raftlog_node_held_bytes",
+        pub(crate) held_bytes: UnsignedGauge = "raftlog_node_held_bytes",
         /// Raft messages refused, by reason
-        pub(crate) messages_refused: Family<Reason, Counter> = "raftlog_node_messages_refused",
+        pub(crate) messages_refused: Family<ErrorReasonLabel, Counter> = "raftlog_node_messages_refused",
         /// Raft messages dropped because the queue was full, by peer
-        pub(crate) messages_dropped: Family<Peer, Counter> = "raftlog_node_messages_dropped",
+        pub(crate) messages_dropped: Family<PeerLabel, Counter> = "raftlog_node_messages_dropped",
         /// Raft responses dropped because the leader did not read them
         pub(crate) responses_dropped: Counter = "raftlog_node_responses_dropped",
         /// Bytes of snapshots sent, by peer
-        pub(crate) snapshot_bytes_sent: Family<Peer, Counter> = "raftlog_node_snapshot_bytes_sent",
+        pub(crate) snapshot_bytes_sent: Family<PeerLabel, Counter> = "raftlog_node_snapshot_bytes_sent",
         /// Bytes of snapshots received
         pub(crate) snapshot_bytes_received: Counter = "raftlog_node_snapshot_bytes_received",
         /// Bytes of snapshots that clients downloaded
         pub(crate) snapshot_bytes_downloaded: Counter = "raftlog_node_snapshot_bytes_downloaded",
         /// Connections made to a peer
-        pub(crate) peer_connects: Family<Peer, Counter> = "raftlog_node_peer_connects",
+        pub(crate) peer_connects: Family<PeerLabel, Counter> = "raftlog_node_peer_connects",
         /// Connections to a peer that broke or failed
-        pub(crate) peer_breaks: Family<Peer, Counter> = "raftlog_node_peer_breaks",
+        pub(crate) peer_breaks: Family<PeerLabel, Counter> = "raftlog_node_peer_breaks",
         /// Streams opened to the replicator
         pub(crate) replicator_connects: Counter = "raftlog_node_replicator_connects",
         /// Clients that wait for the results of their operations
-        pub(crate) results_waiting: Level = "raftlog_node_results_waiting",
+        pub(crate) results_waiting: UnsignedGauge = "raftlog_node_results_waiting",
         /// Inputs that the consensus core processed in a batch
         pub(crate) batch_inputs: Histogram = "raftlog_node_batch_inputs" with Histogram::new(exponential_buckets(1.0, 2.0, 12)),
         /// Inputs queued for the consensus core
-        pub(crate) queued_inputs: Level = "raftlog_node_queued_inputs",
+        pub(crate) queued_inputs: UnsignedGauge = "raftlog_node_queued_inputs",
         /// Disk operations that are not completed yet
-        pub(crate) queued_disk_ops: Level = "raftlog_node_queued_disk_ops",
+        pub(crate) queued_disk_ops: UnsignedGauge = "raftlog_node_queued_disk_ops",
         /// Duration of disk operations, including fsync
-        disk_seconds: Family<DiskOp, Histogram> = "raftlog_node_disk_seconds" with Family::new_with_constructor(disk_histogram),
+        disk_seconds: Family<DiskOpLabel, Histogram> = "raftlog_node_disk_seconds" with Family::new_with_constructor(disk_histogram),
     }
 }
 
@@ -269,7 +269,7 @@ fn signed_seconds(micros: i64) -> f64 {
     if micros < 0 { -seconds } else { seconds }
 }
 
-impl Metrics {
+impl NodeMetrics {
     /// Sets the gauges of the volume with the data directory.
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
         self.volume_bytes.set(space.bytes);
@@ -284,7 +284,7 @@ impl Metrics {
         for member in &status.progress {
             if let Some(micros) = member.clock_offset_micros {
                 self.clock_offset_seconds
-                    .get_or_create(&Peer { node: member.node })
+                    .get_or_create(&PeerLabel { node: member.node })
                     .set(signed_seconds(micros));
             }
         }
@@ -338,7 +338,7 @@ impl Metrics {
             let count = run.len() as u64;
             let outcome = match run.first().map(|first| &first.error_reason) {
                 Some(reason) if !reason.is_empty() => {
-                    let label = Reason {
+                    let label = ErrorReasonLabel {
                         reason: reason.clone(),
                     };
                     self.refusals.get_or_create(&label).inc_by(count);
@@ -347,7 +347,7 @@ impl Metrics {
                 _ => "committed".into(),
             };
             self.submissions
-                .get_or_create(&SubmissionOutcome { outcome })
+                .get_or_create(&SubmissionOutcomeLabel { outcome })
                 .inc_by(count);
         }
     }
@@ -393,7 +393,7 @@ impl Metrics {
         self.observe_followers(before, now);
         self.observe_snapshot_failures(before, now);
         for (by, count) in [("lease", now.reads.by_lease), ("round", now.reads.by_round)] {
-            let counter = self.reads.get_or_create(&AnsweredBy { by });
+            let counter = self.reads.get_or_create(&ReadMethodLabel { by });
             counter.inc_by(count.saturating_sub(counter.get()));
         }
         for (counter, count) in [
@@ -439,7 +439,7 @@ impl Metrics {
                 (&self.follower_log_kept_entries, member.log_kept_entries),
                 (&self.follower_execution_fails, member.execution_fails.into()),
             ] {
-                family.get_or_create(&Peer { node: member.node }).set(value);
+                family.get_or_create(&PeerLabel { node: member.node }).set(value);
             }
         }
     }
@@ -478,19 +478,19 @@ impl Metrics {
             Op::Volume => "volume",
         };
         self.disk_seconds
-            .get_or_create(&DiskOp { op })
+            .get_or_create(&DiskOpLabel { op })
             .observe(time.as_secs_f64());
     }
 
     /// Counts a failed client request.
-    pub(crate) fn refused(&self, status: &tonic::Status) {
+    pub(crate) fn rejected(&self, status: &tonic::Status) {
         let reason = reason_of(status);
-        self.refusals.get_or_create(&Reason { reason }).inc();
+        self.refusals.get_or_create(&ErrorReasonLabel { reason }).inc();
     }
 
     pub(crate) fn observe_query<T>(&self, result: &Result<T, tonic::Status>, time: Duration) {
         let outcome = result.as_ref().map_or_else(reason_of, |_| "answered".to_owned());
-        self.queries.get_or_create(&QueryOutcome { outcome }).inc();
+        self.queries.get_or_create(&QueryOutcomeLabel { outcome }).inc();
         self.query_seconds.observe(time.as_secs_f64());
     }
 }
@@ -504,17 +504,17 @@ pub(crate) fn reason_of(status: &tonic::Status) -> String {
 }
 
 /// A call that counts in a gauge until this is dropped.
-pub(crate) struct InFlight<'a>(&'a Level);
+pub(crate) struct InFlightCallGuard<'a>(&'a UnsignedGauge);
 
-impl<'a> InFlight<'a> {
+impl<'a> InFlightCallGuard<'a> {
     /// `None` if the gauge has reached `max`.
-    pub(crate) fn within(gauge: &'a Level, max: u64) -> Option<Self> {
+    pub(crate) fn try_acquire(gauge: &'a UnsignedGauge, max: u64) -> Option<Self> {
         let call = Self(gauge);
         (gauge.inc() < max).then_some(call)
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlightCallGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -529,7 +529,7 @@ mod tests {
     #[test]
     fn scrapes_show_clocks_the_age_of_keys_and_a_member_that_holds_the_level_back() {
         let mut registry = prometheus_client::registry::Registry::default();
-        let metrics = Metrics::default();
+        let metrics = NodeMetrics::default();
         metrics.register(&mut registry);
         let scrape = |status: &Status| {
             metrics.observe_for_scrape(status, UnixMicros(9_000_000));
@@ -562,7 +562,7 @@ mod tests {
     #[test]
     fn events_are_counted_once() {
         let mut registry = prometheus_client::registry::Registry::default();
-        let metrics = Metrics::default();
+        let metrics = NodeMetrics::default();
         metrics.register(&mut registry);
         let follows = follower();
         let mut stands = follower();
@@ -601,8 +601,8 @@ mod tests {
 
     #[test]
     fn calls_in_flight_are_counted_and_limited() {
-        let gauge = Level::default();
-        let calls: Vec<_> = std::iter::from_fn(|| InFlight::within(&gauge, 2)).collect();
+        let gauge = UnsignedGauge::default();
+        let calls: Vec<_> = std::iter::from_fn(|| InFlightCallGuard::try_acquire(&gauge, 2)).collect();
         assert_eq!((calls.len(), gauge.get()), (2, 2));
         drop(calls);
         assert_eq!(gauge.get(), 0);

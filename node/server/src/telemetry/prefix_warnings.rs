@@ -8,16 +8,16 @@ use raftlog_core::Condition;
 use raftlog_process::clock;
 use raftlog_time::MonotonicTime;
 
-/// A subject is named once within this time.
+/// A subject gets one warning within this time.
 const INTERVAL: Duration = Duration::from_mins(10);
-/// At most this many subjects are named within that time.
+/// At most this many subjects get a warning within that time.
 const SUBJECTS_MAX: usize = 10;
 
 /// The recent warnings, with their times. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct PrefixWarnings(Arc<Mutex<Vec<(String, MonotonicTime)>>>);
+pub(crate) struct PrefixConditionWarnings(Arc<Mutex<Vec<(String, MonotonicTime)>>>);
 
-impl PrefixWarnings {
+impl PrefixConditionWarnings {
     /// Logs a warning for those of these valid conditions that need one.
     pub(crate) fn check(&self, conditions: &[Condition]) {
         for Condition { subject, .. } in conditions {
@@ -30,7 +30,7 @@ impl PrefixWarnings {
         }
     }
 
-    /// Whether the subject may be named now. If so, it counts as named.
+    /// Whether a warning about the subject may be logged now. If so, it counts as logged.
     fn admit(&self, now: MonotonicTime, subject: &str) -> bool {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|(_, at)| now < *at + INTERVAL);
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn warnings_are_limited_and_return_later() {
-        let warnings = PrefixWarnings::default();
+        let warnings = PrefixConditionWarnings::default();
         assert!(warnings.admit(MonotonicTime(0), "a/"));
         assert!(!warnings.admit(MonotonicTime(1), "a/"));
         let named = (0..100).filter(|number| warnings.admit(MonotonicTime(1), &format!("{number}/")));

@@ -1,23 +1,23 @@
 //! The HTTP endpoints of a node: `/livez`, `/readyz`, `/metrics` and `/status`.
 //!
-//! `/status` is one object: `node`, `member_id` and `cluster_id` (16 hex digits, `null` while unformed), `role`, `term`,
-//! `leader` (`{node, member_id, client_address}` or `null`), `elected_by`, `commit_index`, `last_index`, `persisted_index`
-//! (operation indexes), `commit_log_index`, `last_log_index`, `running_hash` (16 hex digits), `members` (a list of
+//! `/status` is one object: `node`, `member_id` and `cluster_id` (16 hex digits, `null` while unformed), `role`, `term`, `leader`
+//! (`{node, member_id, client_address}` or `null`), `elected_by`, `commit_index`, `last_index`, `persisted_index` (operation indexes),
+//! `commit_log_index`, `last_log_index`, `running_hash` (16 hex digits), `members` (a list of
 //! `{node, member_id, peer_address, client_address, voter}`), `old_voters` (while a joint configuration is in force, a list of
-//! `{member_id, leaves}`; else empty), `configuration_version`, `progress` (on the leader, a list of `{node, member_id,
-//! match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails,
-//! log_kept_entries, retain_all, replicator_feature_level, clock_offset_micros}`, of which the levels and the offset are `null`
-//! until the member has reported them), `unreachable` (members that this node fails to reach, a list of
-//! `{node, member_id, peer_address, message}`), `replicator` (`{name, connected, last_index,
-//! commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (of the log, or with `retain_all` of the member's history), `snapshot_index`,
-//! `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null` while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
-//! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level`
-//! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
+//! `{member_id, leaves}`; else empty), `configuration_version`, `progress` (on the leader, a list of
+//! `{node, member_id, match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails, log_kept_entries, retain_all, replicator_feature_level, clock_offset_micros}`,
+//! of which the levels and the offset are `null` until the member has reported them), `unreachable` (members that this node fails to reach,
+//! a list of `{node, member_id, peer_address, message}`), `replicator`
+//! (`{name, connected, last_index, commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (of the log,
+//! or with `retain_all` of the member's history), `snapshot_index`, `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null`
+//! while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
+//! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level` (of
+//! the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
 //! `feature_level_wait` (on a leader that supports a higher level, `{kind, node, remaining_milliseconds, message}`; else `null`),
 //! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`, `retain_all`, `unverified_bytes` (of the log),
-//! `log_time_offset_micros` (on a leader, how far the time of the log is ahead of the members' clocks; else `null`),
-//! `history` (a [`Report`], or `null` if the member drops old operations),
-//! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
+//! `log_time_offset_micros` (on a leader, how far the log time is ahead of the members' clocks; else `null`), `history` (a
+//! [`HistoryStatusJson`], or `null` if the member drops old operations), `security`
+//! (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
 
@@ -31,20 +31,20 @@ use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_telemetry::http::{HealthProbe, ProbeResult};
 use serde_json::{Value, json};
 
-use crate::config::Config;
-use crate::handle::Handle;
-use crate::lifecycle::Lifecycle;
-use crate::telemetry::metrics::Metrics;
+use crate::config::NodeServerConfig;
+use crate::handle::NodeCoreHandle;
+use crate::lifecycle::ShutdownTokens;
+use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::readiness;
 use crate::wire;
 use raftlog_core::Status;
 
-/// Answers the HTTP requests of a node.
+/// Serves the health, metrics and status endpoints of a node.
 pub(crate) struct NodeProbe {
-    pub(crate) config: Arc<Config>,
-    pub(crate) core: Handle,
-    pub(crate) lifecycle: Lifecycle,
-    pub(crate) metrics: Metrics,
+    pub(crate) config: Arc<NodeServerConfig>,
+    pub(crate) core: NodeCoreHandle,
+    pub(crate) lifecycle: ShutdownTokens,
+    pub(crate) metrics: NodeMetrics,
     pub(crate) registry: Registry,
     pub(crate) guard: AccessGuard,
 }
@@ -212,15 +212,15 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
     value
 }
 
-fn wait_to_json(holdback: Holdback) -> Value {
-    let wait = wire::holdback_to_wire(holdback);
+fn wait_to_json(blocker: Holdback) -> Value {
+    let wait = wire::blocker_to_wire(blocker);
     let kind = wait
         .kind()
         .as_str_name()
         .trim_start_matches("FEATURE_LEVEL_WAIT_KIND_");
     json!({
         "kind": kind.to_ascii_lowercase(),
-        "node": holdback.node(),
+        "node": blocker.node(),
         "remaining_milliseconds": wait.remaining_milliseconds,
         "message": wait.message,
     })

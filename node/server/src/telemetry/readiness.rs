@@ -391,10 +391,10 @@ pub(crate) mod tests {
                 "; and 2 more members",
             ),
         ] {
-            let answer = readiness(&status, "q4node1", false);
-            assert_eq!(answer.is_ok, ready, "{answer:?}");
-            assert!(answer.why.contains(says), "{answer:?} should say {says}");
-            assert!(!answer.why.contains('\n'));
+            let response = readiness(&status, "q4node1", false);
+            assert_eq!(response.is_ok, ready, "{response:?}");
+            assert!(response.why.contains(says), "{response:?} should say {says}");
+            assert!(!response.why.contains('\n'));
         }
         assert!(!readiness(&follower(), "q4node1", true).is_ok);
     }

@@ -7,27 +7,27 @@ use raftlog_core::Outline;
 use raftlog_proto::v1::ExecutionBacklog;
 use raftlog_time::MonotonicTime;
 
-use super::backlog::Backlog;
+use super::backlog::ExecutionBacklogTracker;
 
-/// Clones share the measurements.
+/// Commit latency and execution backlog. Clones share the measurements.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Timings(Arc<Mutex<(CommitTimes, Backlog)>>);
+pub(crate) struct NodeLatencyStats(Arc<Mutex<(CommitLatencyTotals, ExecutionBacklogTracker)>>);
 
 /// The batches of operations that this process has committed as leader.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct CommitTimes {
+pub(crate) struct CommitLatencyTotals {
     pub(crate) batches: u64,
     /// The sum of their times from append to commit.
     pub(crate) total: Duration,
 }
 
-impl Timings {
-    fn measured(&self) -> MutexGuard<'_, (CommitTimes, Backlog)> {
+impl NodeLatencyStats {
+    fn measured(&self) -> MutexGuard<'_, (CommitLatencyTotals, ExecutionBacklogTracker)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the outline after a batch of inputs.
-    pub(crate) fn observe(&self, outline: &Outline, commits: CommitTimes, now: MonotonicTime) {
+    /// Takes the status summary after a batch of inputs.
+    pub(crate) fn observe(&self, outline: &Outline, commits: CommitLatencyTotals, now: MonotonicTime) {
         let executed = outline
             .standing
             .replicator_connected
@@ -37,7 +37,7 @@ impl Timings {
         backlog.observe(outline.commit_index, executed, now);
     }
 
-    pub(crate) fn report(&self, now: MonotonicTime) -> (CommitTimes, Option<ExecutionBacklog>) {
+    pub(crate) fn report(&self, now: MonotonicTime) -> (CommitLatencyTotals, Option<ExecutionBacklog>) {
         let (times, backlog) = &*self.measured();
         (*times, backlog.report(now))
     }

@@ -6,18 +6,18 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::PROGRAM;
-use crate::config::Config;
+use crate::config::NodeServerConfig;
 use raftlog_core::Status;
 use raftlog_process::systemd::{JournalPriority, print_to_stderr};
 
 /// Time for nodes that start together to form a cluster, before the first report and between reports.
-const FORMING: Duration = Duration::from_secs(5);
+const FORMATION_GRACE: Duration = Duration::from_secs(5);
 
 /// Reports each reason, until the node belongs to a cluster.
-pub(crate) async fn report(config: &Config, mut status: watch::Receiver<std::sync::Arc<Status>>) {
+pub(crate) async fn report(config: &NodeServerConfig, mut status: watch::Receiver<std::sync::Arc<Status>>) {
     let mut report_at = Instant::now();
     if !config.peers.is_empty() {
-        report_at += FORMING;
+        report_at += FORMATION_GRACE;
     }
     let mut reported = None;
     loop {
@@ -37,14 +37,14 @@ pub(crate) async fn report(config: &Config, mut status: watch::Receiver<std::syn
                     print_to_stderr(JournalPriority::Warning, &format!("{PROGRAM}: {}", line(config, reason)));
                 }
                 reported = reason;
-                report_at = Instant::now() + FORMING;
+                report_at = Instant::now() + FORMATION_GRACE;
             }
         }
     }
 }
 
-fn line(config: &Config, reason: &str) -> String {
-    let Config {
+fn line(config: &NodeServerConfig, reason: &str) -> String {
+    let NodeServerConfig {
         node, client_address, ..
     } = config;
     let hint = match raftlog_net::address::raft_cluster(client_address) {

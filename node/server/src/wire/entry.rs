@@ -7,7 +7,7 @@ use raftlog_proto::v1::{self, entry::Kind};
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
 use super::member::{configuration_from_wire, configuration_to_wire};
-use super::{Malformed, feature_level};
+use super::{MalformedMessageError, feature_level};
 
 pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
     let kind = match entry.payload {
@@ -44,8 +44,8 @@ pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
     }
 }
 
-pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, Malformed> {
-    let payload = match entry.kind.ok_or(Malformed("entry: kind"))? {
+pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, MalformedMessageError> {
+    let payload = match entry.kind.ok_or(MalformedMessageError("entry: kind"))? {
         Kind::Noop(v1::Noop {}) => Payload::Noop,
         Kind::Operation(operation) => Payload::Operation(operation_from_wire(operation)?),
         Kind::Configuration(configuration) | Kind::JointConfiguration(configuration) => {
@@ -56,19 +56,20 @@ pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, Malformed> {
             executed_through: OperationIndex(progress.executed_through),
         },
         Kind::Recovered(recovered) => Payload::Recovered {
-            parent: ClusterId::new(recovered.parent_cluster_id).ok_or(Malformed("recovered: parent"))?,
+            parent: ClusterId::new(recovered.parent_cluster_id)
+                .ok_or(MalformedMessageError("recovered: parent"))?,
             configuration: recovered
                 .configuration
-                .ok_or(Malformed("recovered: configuration"))
+                .ok_or(MalformedMessageError("recovered: configuration"))
                 .and_then(configuration_from_wire)
                 .ok()
                 .filter(|configuration| !configuration.is_joint())
-                .ok_or(Malformed("recovered: configuration"))?,
+                .ok_or(MalformedMessageError("recovered: configuration"))?,
         },
         Kind::FeatureLevel(raised) => Payload::FeatureLevel(feature_level(raised.level)?),
     };
     if entry.log_index == 0 {
-        return Err(Malformed("entry: log_index"));
+        return Err(MalformedMessageError("entry: log_index"));
     }
     Ok(Entry {
         log_index: LogIndex(entry.log_index),
@@ -97,17 +98,17 @@ fn operation_to_wire(operation: Operation) -> v1::Operation {
 }
 
 /// Checks the lengths of an operation's data and of its client ID.
-pub(super) fn check_lengths(data: usize, client_id: usize) -> Result<(), Malformed> {
+pub(super) fn check_lengths(data: usize, client_id: usize) -> Result<(), MalformedMessageError> {
     if data == 0 || data > OPERATION_BYTES_MAX {
-        return Err(Malformed("operation: length"));
+        return Err(MalformedMessageError("operation: length"));
     }
     if client_id > CLIENT_ID_BYTES_MAX {
-        return Err(Malformed("operation: client_id"));
+        return Err(MalformedMessageError("operation: client_id"));
     }
     Ok(())
 }
 
-fn operation_from_wire(operation: v1::Operation) -> Result<Operation, Malformed> {
+fn operation_from_wire(operation: v1::Operation) -> Result<Operation, MalformedMessageError> {
     check_lengths(operation.data.len(), operation.client_id.len())?;
     let session = (!operation.client_id.is_empty()).then(|| SessionStamp {
         client_id: operation.client_id.into(),

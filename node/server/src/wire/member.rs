@@ -5,7 +5,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::change::{Change, MEMBERS_MAX};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 
-use super::{Malformed, header};
+use super::{MalformedMessageError, header};
 use crate::config::is_address;
 use raftlog_core::{Leader, MembershipChange, RequestId};
 
@@ -26,7 +26,7 @@ pub(crate) fn members_to_wire(members: &[Member]) -> Vec<v1::Member> {
 }
 
 /// The members that a cluster is formed with.
-pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<Member>, Malformed> {
+pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<Member>, MalformedMessageError> {
     distinct_members(members, |left, right| {
         left.id == right.id || left.node == right.node
     })
@@ -35,9 +35,9 @@ pub(crate) fn members_from_wire(members: Vec<v1::Member>) -> Result<Vec<Member>,
 fn distinct_members(
     members: Vec<v1::Member>,
     same: impl Fn(&Member, &Member) -> bool,
-) -> Result<Vec<Member>, Malformed> {
+) -> Result<Vec<Member>, MalformedMessageError> {
     if members.len() > MEMBERS_MAX {
-        return Err(Malformed("members: too many"));
+        return Err(MalformedMessageError("members: too many"));
     }
     let members: Vec<Member> = members
         .into_iter()
@@ -45,22 +45,22 @@ fn distinct_members(
         .collect::<Result<_, _>>()?;
     for (at, member) in members.iter().enumerate() {
         if members.iter().skip(at + 1).any(|other| same(member, other)) {
-            return Err(Malformed("members: listed twice"));
+            return Err(MalformedMessageError("members: listed twice"));
         }
     }
     Ok(members)
 }
 
-fn member_from_wire(member: v1::Member) -> Result<Member, Malformed> {
+fn member_from_wire(member: v1::Member) -> Result<Member, MalformedMessageError> {
     let bad_address = |address: &str| address.is_empty() || address.len() > ADDRESS_BYTES_MAX;
     if member.node == 0 {
-        return Err(Malformed("member: node number"));
+        return Err(MalformedMessageError("member: node number"));
     }
     if bad_address(&member.peer_address) || bad_address(&member.client_address) {
-        return Err(Malformed("member: address"));
+        return Err(MalformedMessageError("member: address"));
     }
     Ok(Member {
-        id: MemberId::new(member.member_id).ok_or(Malformed("member: member_id"))?,
+        id: MemberId::new(member.member_id).ok_or(MalformedMessageError("member: member_id"))?,
         node: member.node,
         peer_address: member.peer_address,
         client_address: member.client_address,
@@ -85,7 +85,7 @@ pub(crate) fn addresses_to_wire(
 
 /// The addresses that a member announces.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Announced {
+pub(crate) struct AnnouncedAddresses {
     /// `HOST:PORT` for nodes.
     pub(crate) peer_address: String,
     /// `HOST:PORT` for clients.
@@ -93,11 +93,13 @@ pub(crate) struct Announced {
 }
 
 /// The addresses that a member announces, which have to be valid in its flags, too.
-pub(crate) fn addresses_from_wire(request: v1::AnnounceAddressesRequest) -> Result<Announced, Malformed> {
+pub(crate) fn addresses_from_wire(
+    request: v1::AnnounceAddressesRequest,
+) -> Result<AnnouncedAddresses, MalformedMessageError> {
     if !is_address(&request.peer_address) || !is_address(&request.client_address) {
-        return Err(Malformed("announcement: address"));
+        return Err(MalformedMessageError("announcement: address"));
     }
-    Ok(Announced {
+    Ok(AnnouncedAddresses {
         peer_address: request.peer_address,
         client_address: request.client_address,
     })
@@ -118,7 +120,9 @@ pub(crate) fn configuration_to_wire(configuration: &Configuration) -> v1::Config
     }
 }
 
-pub(crate) fn configuration_from_wire(configuration: v1::Configuration) -> Result<Configuration, Malformed> {
+pub(crate) fn configuration_from_wire(
+    configuration: v1::Configuration,
+) -> Result<Configuration, MalformedMessageError> {
     let v1::Configuration {
         version,
         members,
@@ -129,7 +133,7 @@ pub(crate) fn configuration_from_wire(configuration: v1::Configuration) -> Resul
     if old_voters.is_empty() {
         return Ok(Configuration::new(LogIndex(version), members));
     }
-    let bad = Malformed("configuration: old_voters");
+    let bad = MalformedMessageError("configuration: old_voters");
     let old_voters = old_voters
         .into_iter()
         .map(|voter| MemberId::new(voter.member_id).map(|id| (id, voter.leaves)))
@@ -143,7 +147,7 @@ pub(crate) fn configuration_from_wire(configuration: v1::Configuration) -> Resul
 pub(crate) fn membership_change_from_wire(
     id: RequestId,
     request: v1::ChangeMembershipRequest,
-) -> Result<MembershipChange, Malformed> {
+) -> Result<MembershipChange, MalformedMessageError> {
     Ok(MembershipChange {
         id,
         expected_version: LogIndex(request.expected_version),
@@ -153,22 +157,24 @@ pub(crate) fn membership_change_from_wire(
     })
 }
 
-fn changes_from_wire(changes: Vec<v1::MembershipChange>) -> Result<Vec<Change>, Malformed> {
+fn changes_from_wire(changes: Vec<v1::MembershipChange>) -> Result<Vec<Change>, MalformedMessageError> {
     if changes.is_empty() || changes.len() > MEMBERS_MAX {
-        return Err(Malformed("changes: 1 to 64 of them"));
+        return Err(MalformedMessageError("changes: 1 to 64 of them"));
     }
     changes.into_iter().map(change_from_wire).collect()
 }
 
-fn change_from_wire(change: v1::MembershipChange) -> Result<Change, Malformed> {
+fn change_from_wire(change: v1::MembershipChange) -> Result<Change, MalformedMessageError> {
     use v1::membership_change::Change as Wire;
-    let id = |id| MemberId::new(id).ok_or(Malformed("change: member_id"));
-    Ok(match change.change.ok_or(Malformed("change: kind"))? {
-        Wire::AddLearner(member) => Change::AddLearner(member_from_wire(member)?),
-        Wire::Promote(member) => Change::Promote(id(member)?),
-        Wire::Demote(member) => Change::Demote(id(member)?),
-        Wire::Remove(member) => Change::Remove(id(member)?),
-    })
+    let id = |id| MemberId::new(id).ok_or(MalformedMessageError("change: member_id"));
+    Ok(
+        match change.change.ok_or(MalformedMessageError("change: kind"))? {
+            Wire::AddLearner(member) => Change::AddLearner(member_from_wire(member)?),
+            Wire::Promote(member) => Change::Promote(id(member)?),
+            Wire::Demote(member) => Change::Demote(id(member)?),
+            Wire::Remove(member) => Change::Remove(id(member)?),
+        },
+    )
 }
 
 pub(crate) fn leader_to_wire(leader: &Leader) -> v1::Leader {
@@ -212,7 +218,7 @@ mod tests {
             ("a", "a:1", false),
         ] {
             let request = addresses_to_wire(cluster, from, to, peer, client);
-            let expected = valid.then(|| Announced {
+            let expected = valid.then(|| AnnouncedAddresses {
                 peer_address: peer.to_owned(),
                 client_address: client.to_owned(),
             });

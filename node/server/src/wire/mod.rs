@@ -1,4 +1,4 @@
-//! Converts between protobuf messages and the types of the core. Malformed messages are refused here, so that the core never receives
+//! Converts between protobuf messages and the types of the core. Malformed messages are rejected here, so that the core never receives
 //! them.
 
 mod entry;
@@ -9,12 +9,12 @@ mod snapshot;
 mod status;
 
 pub(crate) use member::{
-    Announced, addresses_from_wire, addresses_to_wire, configuration_to_wire, leader_to_wire,
+    AnnouncedAddresses, addresses_from_wire, addresses_to_wire, configuration_to_wire, leader_to_wire,
     members_from_wire, members_to_wire, membership_change_from_wire,
 };
-pub(crate) use packed::{ACCEPTS_PACKED, Packer, unpack};
+pub(crate) use packed::{ACCEPTS_PACKED, CachingEntryEncoder, unpack};
 pub(crate) use raft::{
-    Envelope, append_entries_from_wire, append_entries_to_wire, append_response_from_wire,
+    RaftMessageEnvelope, append_entries_from_wire, append_entries_to_wire, append_response_from_wire,
     append_response_to_wire, compare_hash_from_wire, compare_hash_to_wire, compared_from_wire,
     compared_to_wire, level_from_wire, level_to_wire, request_vote_from_wire, request_vote_to_wire,
     timeout_now_from_wire, timeout_now_to_wire, vote_from_wire, vote_to_wire,
@@ -23,7 +23,7 @@ pub(crate) use snapshot::{
     download_from_wire, install_snapshot_from_wire, install_snapshot_to_wire, manifest_to_wire,
     snapshot_response_from_wire, snapshot_response_to_wire,
 };
-pub(crate) use status::{history_to_wire, holdback_to_wire, peer_report, status_to_wire};
+pub(crate) use status::{blocker_to_wire, history_to_wire, peer_report, status_to_wire};
 
 use raftlog_proto::v1;
 use raftlog_proto::{error, reason};
@@ -35,10 +35,10 @@ use tonic::Code;
 /// A message is malformed. The value names the invalid field.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("bad {0}")]
-pub(crate) struct Malformed(pub(crate) &'static str);
+pub(crate) struct MalformedMessageError(pub(crate) &'static str);
 
-impl From<Malformed> for tonic::Status {
-    fn from(malformed: Malformed) -> Self {
+impl From<MalformedMessageError> for tonic::Status {
+    fn from(malformed: MalformedMessageError) -> Self {
         error::status(
             Code::InvalidArgument,
             reason::INVALID_REQUEST,
@@ -59,9 +59,9 @@ fn header(cluster: ClusterId, from: MemberId, to: MemberId) -> v1::Header {
     }
 }
 
-fn feature_level(level: u32) -> Result<FeatureLevel, Malformed> {
+fn feature_level(level: u32) -> Result<FeatureLevel, MalformedMessageError> {
     let level = u8::try_from(level).ok().and_then(FeatureLevel::new);
-    level.ok_or(Malformed("feature_level"))
+    level.ok_or(MalformedMessageError("feature_level"))
 }
 
 /// Changes of single bytes for tests. Random bytes almost never decode, and so do not reach the conversions.

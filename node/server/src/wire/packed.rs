@@ -8,17 +8,17 @@ use raftlog_application::entry::{Entry, Operation, Payload, SessionStamp, packed
 use raftlog_proto::v1;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
-use super::Malformed;
+use super::MalformedMessageError;
 use super::entry::{check_lengths, entry_from_wire, entry_to_wire};
 
 /// The response header by which a follower says that it reads `packed_operations`.
 pub(crate) const ACCEPTS_PACKED: &str = "raftlog-packed-operations";
 
-const SHORT: Malformed = Malformed("packed_operations: length");
+const TRUNCATED: MalformedMessageError = MalformedMessageError("packed_operations: length");
 
 /// The content of one of the two fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Packed {
+pub(super) enum PackedLogEntries {
     /// Only operations from before feature level 3.
     Operations(Bytes),
     /// Entries of any kind, among them a kind of feature level 3 or higher.
@@ -27,24 +27,24 @@ pub(super) enum Packed {
 
 /// Remembers the last encoding, which the next follower usually needs as well.
 #[derive(Debug, Default)]
-pub(crate) struct Packer {
+pub(crate) struct CachingEntryEncoder {
     /// The number of entries, with index and term of the last: they identify the entries (Raft 5.3).
-    of: (usize, LogIndex, Term),
-    packed: Option<Packed>,
+    cache_key: (usize, LogIndex, Term),
+    packed: Option<PackedLogEntries>,
 }
 
-impl Packer {
+impl CachingEntryEncoder {
     /// The encoding; `None` if neither field is for these entries.
-    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<Packed> {
+    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<PackedLogEntries> {
         let last = entries.last()?;
-        let of = (entries.len(), last.log_index, last.term);
-        if self.of != of {
+        let cache_key = (entries.len(), last.log_index, last.term);
+        if self.cache_key != cache_key {
             let packed = if entries.iter().any(is_always_packed) {
-                Some(Packed::Entries(encode_entries(entries)))
+                Some(PackedLogEntries::Entries(encode_entries(entries)))
             } else {
-                encode(entries).map(Packed::Operations)
+                encode(entries).map(PackedLogEntries::Operations)
             };
-            *self = Self { of, packed };
+            *self = Self { cache_key, packed };
         }
         self.packed.clone()
     }
@@ -66,11 +66,11 @@ fn encode_entries(entries: &[Entry]) -> Bytes {
 }
 
 /// Appends the entries of `packed_entries`.
-pub(super) fn decode_entries(mut from: Bytes, entries: &mut Vec<Entry>) -> Result<(), Malformed> {
+pub(super) fn decode_entries(mut from: Bytes, entries: &mut Vec<Entry>) -> Result<(), MalformedMessageError> {
     entries.reserve(packed::count(&from));
     while !from.is_empty() {
-        let entry =
-            packed::take(&mut from, entries.last()).map_err(|_| Malformed("packed_entries: entry"))?;
+        let entry = packed::take(&mut from, entries.last())
+            .map_err(|_| MalformedMessageError("packed_entries: entry"))?;
         entries.push(if is_always_packed(&entry) {
             entry
         } else {
@@ -112,13 +112,13 @@ pub(super) fn decode(
     packed: &Bytes,
     mut previous: LogIndex,
     entries: &mut Vec<Entry>,
-) -> Result<(), Malformed> {
+) -> Result<(), MalformedMessageError> {
     let mut from = &packed[..];
     entries.reserve(count(from));
     // Most entries share the session of the entry before them.
     let mut last_id: Option<Arc<str>> = None;
     while !from.is_empty() {
-        let (numbers, id_bytes, data_bytes) = header(&mut from).map_err(|_| SHORT)?;
+        let (numbers, id_bytes, data_bytes) = header(&mut from).map_err(|_| TRUNCATED)?;
         let [
             term,
             operation_index,
@@ -127,10 +127,10 @@ pub(super) fn decode(
             acknowledged_through,
         ] = numbers;
         check_lengths(data_bytes, id_bytes)?;
-        let id = from.split_off(..id_bytes).ok_or(SHORT)?;
-        let data = packed.slice_ref(from.split_off(..data_bytes).ok_or(SHORT)?);
+        let id = from.split_off(..id_bytes).ok_or(TRUNCATED)?;
+        let data = packed.slice_ref(from.split_off(..data_bytes).ok_or(TRUNCATED)?);
         if last_id.as_deref().unwrap_or_default().as_bytes() != id {
-            let id = str::from_utf8(id).map_err(|_| Malformed("operation: client_id"))?;
+            let id = str::from_utf8(id).map_err(|_| MalformedMessageError("operation: client_id"))?;
             last_id = (!id.is_empty()).then(|| id.into());
         }
         let session = last_id.clone().map(|client_id| SessionStamp {
@@ -138,7 +138,9 @@ pub(super) fn decode(
             sequence,
             acknowledged_through,
         });
-        previous = previous.checked_add(1).ok_or(Malformed("entries: index"))?;
+        previous = previous
+            .checked_add(1)
+            .ok_or(MalformedMessageError("entries: index"))?;
         let payload = Payload::Operation(Operation { data, session });
         entries.push(Entry {
             log_index: previous,
@@ -210,10 +212,10 @@ mod tests {
 
     #[test]
     fn followers_of_both_versions_get_the_same_entries() {
-        let mut packer = Packer::default();
+        let mut packer = CachingEntryEncoder::default();
         for (term, range) in [(1, 0..6), (1, 0..6), (2, 0..6), (2, 1..6), (2, 0..5)] {
             let sent = entries(Term(term))[range].to_vec();
-            let Some(Packed::Operations(packed_operations)) = packer.pack(&sent) else {
+            let Some(PackedLogEntries::Operations(packed_operations)) = packer.pack(&sent) else {
                 panic!("operations are packed")
             };
             let mut request = v1::AppendEntriesRequest {
@@ -239,7 +241,7 @@ mod tests {
     fn other_kinds_are_not_packed() {
         let mut entries = entries(Term(1));
         entries[2].payload = Payload::SessionOpened;
-        assert_eq!(Packer::default().pack(&entries), None);
+        assert_eq!(CachingEntryEncoder::default().pack(&entries), None);
     }
 
     #[test]
@@ -265,7 +267,7 @@ mod tests {
         for length in 1..packed.len() {
             assert_eq!(
                 decode(&packed.slice(..length), LogIndex(1), &mut Vec::new()),
-                Err(SHORT)
+                Err(TRUNCATED)
             );
         }
         for (at, byte, field) in [
@@ -276,7 +278,8 @@ mod tests {
         ] {
             let mut corrupt = packed.to_vec();
             corrupt[at] = byte;
-            let Malformed(why) = decode(&corrupt.into(), LogIndex(1), &mut Vec::new()).unwrap_err();
+            let MalformedMessageError(why) =
+                decode(&corrupt.into(), LogIndex(1), &mut Vec::new()).unwrap_err();
             assert_eq!(why, format!("operation: {field}"));
         }
         assert!(decode(&packed, LogIndex::MAX, &mut Vec::new()).is_err());

@@ -14,12 +14,12 @@ use raftlog_raft::message::{
 use raftlog_time::UnixMicros;
 
 use super::entry::{entry_from_wire, entry_to_wire};
-use super::packed::{self, Packed, Packer};
-use super::{Malformed, feature_level, header};
+use super::packed::{self, CachingEntryEncoder, PackedLogEntries};
+use super::{MalformedMessageError, feature_level, header};
 
 /// The fields that all messages have in addition to their bodies.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Envelope {
+pub(crate) struct RaftMessageEnvelope {
     pub(crate) cluster: ClusterId,
     pub(crate) from: MemberId,
     pub(crate) to: MemberId,
@@ -28,7 +28,7 @@ pub(crate) struct Envelope {
     pub(crate) wall_clock: Option<WallClock>,
 }
 
-impl Envelope {
+impl RaftMessageEnvelope {
     fn header(self) -> v1::Header {
         v1::Header {
             feature_level: self.level.get().into(),
@@ -44,7 +44,7 @@ impl Envelope {
 }
 
 /// The feature level whose rules the sender follows.
-pub(crate) fn level_from_wire(header: Option<&v1::Header>) -> Result<FeatureLevel, Malformed> {
+pub(crate) fn level_from_wire(header: Option<&v1::Header>) -> Result<FeatureLevel, MalformedMessageError> {
     match header.map_or(0, |header| header.feature_level) {
         0 => Ok(FeatureLevel::FIRST),
         level => feature_level(level),
@@ -57,7 +57,7 @@ fn message(
     header: Option<&v1::Header>,
     term: Term,
     body: Body,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     Ok(Message {
         from,
         to,
@@ -82,16 +82,19 @@ pub(crate) fn level_to_wire(level: Option<FeatureLevel>) -> u32 {
     level.map_or(0, |level| level.get().into())
 }
 
-fn supports_from_wire(min: u32, max: u32) -> Result<Supports, Malformed> {
+fn supports_from_wire(min: u32, max: u32) -> Result<Supports, MalformedMessageError> {
     if (min, max) == (0, 0) {
         return Ok(Supports::UNSTATED);
     }
     let supports = Supports::new(feature_level(min)?, feature_level(max)?);
-    supports.ok_or(Malformed("feature_level_max"))
+    supports.ok_or(MalformedMessageError("feature_level_max"))
 }
 
-/// The request for a [`Body::RequestVote`].
-pub(crate) fn request_vote_to_wire(envelope: Envelope, vote: RequestVote) -> v1::RequestVoteRequest {
+/// The request for a [`ReplicaMessageBody::RequestVote`].
+pub(crate) fn request_vote_to_wire(
+    envelope: RaftMessageEnvelope,
+    vote: RequestVote,
+) -> v1::RequestVoteRequest {
     v1::RequestVoteRequest {
         header: Some(envelope.header()),
         term: envelope.term.0,
@@ -106,7 +109,7 @@ pub(crate) fn request_vote_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::RequestVoteRequest,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     let last = position(request.last_log_index, request.last_log_term)?;
     let body = RequestVote {
         pre_vote: request.pre_vote,
@@ -122,9 +125,9 @@ pub(crate) fn request_vote_from_wire(
     )
 }
 
-/// The response for a [`Body::Vote`].
+/// The response for a [`ReplicaMessageBody::Vote`].
 pub(crate) fn vote_to_wire(
-    envelope: Envelope,
+    envelope: RaftMessageEnvelope,
     pre_vote: bool,
     answer: VoteAnswer,
 ) -> v1::RequestVoteResponse {
@@ -143,7 +146,7 @@ pub(crate) fn vote_from_wire(
     from: MemberId,
     to: MemberId,
     response: &v1::RequestVoteResponse,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     let body = Body::Vote {
         pre_vote: response.pre_vote,
         answer: match (response.granted, response.granted_if_all) {
@@ -155,8 +158,8 @@ pub(crate) fn vote_from_wire(
     message(from, to, response.header.as_ref(), Term(response.term), body)
 }
 
-/// The request for a [`Body::TimeoutNow`].
-pub(crate) fn timeout_now_to_wire(envelope: Envelope) -> v1::TimeoutNowRequest {
+/// The request for a [`ReplicaMessageBody::TimeoutNow`].
+pub(crate) fn timeout_now_to_wire(envelope: RaftMessageEnvelope) -> v1::TimeoutNowRequest {
     v1::TimeoutNowRequest {
         header: Some(envelope.header()),
         term: envelope.term.0,
@@ -168,7 +171,7 @@ pub(crate) fn timeout_now_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::TimeoutNowRequest,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     message(
         from,
         to,
@@ -178,8 +181,8 @@ pub(crate) fn timeout_now_from_wire(
     )
 }
 
-/// The request for a [`Body::Compare`].
-pub(crate) fn compare_hash_to_wire(envelope: Envelope, own: Comparison) -> v1::CompareHashRequest {
+/// The request for a [`ReplicaMessageBody::CompareHash`].
+pub(crate) fn compare_hash_to_wire(envelope: RaftMessageEnvelope, own: Comparison) -> v1::CompareHashRequest {
     v1::CompareHashRequest {
         header: Some(envelope.header()),
         log_index: own.position.index.0,
@@ -193,7 +196,7 @@ pub(crate) fn compare_hash_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::CompareHashRequest,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     let theirs = Comparison {
         position: position(request.log_index, request.log_term)?,
         running_hash: request.running_hash,
@@ -201,8 +204,8 @@ pub(crate) fn compare_hash_from_wire(
     message(from, to, request.header.as_ref(), Term(0), Body::Compare(theirs))
 }
 
-/// The response for a [`Body::Compared`].
-pub(crate) fn compared_to_wire(envelope: Envelope, own: Comparison) -> v1::CompareHashResponse {
+/// The response for a [`ReplicaMessageBody::CompareHashResponse`].
+pub(crate) fn compared_to_wire(envelope: RaftMessageEnvelope, own: Comparison) -> v1::CompareHashResponse {
     v1::CompareHashResponse {
         header: Some(envelope.header()),
         log_index: own.position.index.0,
@@ -216,7 +219,7 @@ pub(crate) fn compared_from_wire(
     from: MemberId,
     to: MemberId,
     response: &v1::CompareHashResponse,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     let theirs = Comparison {
         position: position(response.log_index, response.log_term)?,
         running_hash: response.running_hash,
@@ -230,14 +233,14 @@ pub(crate) fn compared_from_wire(
     )
 }
 
-/// The request for a [`Body::AppendEntries`].
+/// The request for a [`ReplicaMessageBody::AppendEntries`].
 pub(crate) fn append_entries_to_wire(
-    envelope: Envelope,
+    envelope: RaftMessageEnvelope,
     append: AppendEntries,
-    packer: &mut Packer,
+    packer: &mut CachingEntryEncoder,
 ) -> v1::AppendEntriesRequest {
     let micros = append.minimum_election_timeout.as_micros();
-    let read_answers = append.read_answers.iter().map(|answer| v1::ReadAnswer {
+    let read_responses = append.read_answers.iter().map(|answer| v1::ReadAnswer {
         id: answer.id,
         operation_index: answer.index.unwrap_or(OperationIndex(0)).0,
         refused: answer.index.is_none(),
@@ -247,7 +250,7 @@ pub(crate) fn append_entries_to_wire(
         term: envelope.term.0,
         previous_log_index: append.previous.index.0,
         previous_log_term: append.previous.term.0,
-        read_answers: read_answers.collect(),
+        read_answers: read_responses.collect(),
         traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term.0, it.operation_index.0)),
         commit_log_index: append.commit.0,
         round: append.round,
@@ -257,8 +260,8 @@ pub(crate) fn append_entries_to_wire(
         ..Default::default()
     };
     match packer.pack(&append.entries) {
-        Some(Packed::Operations(packed)) => request.packed_operations = packed,
-        Some(Packed::Entries(packed)) => request.packed_entries = packed,
+        Some(PackedLogEntries::Operations(packed)) => request.packed_operations = packed,
+        Some(PackedLogEntries::Entries(packed)) => request.packed_entries = packed,
         None => {
             let entries = Arc::unwrap_or_clone(append.entries);
             request.entries = entries.into_iter().map(entry_to_wire).collect();
@@ -272,9 +275,9 @@ pub(crate) fn append_entries_from_wire(
     from: MemberId,
     to: MemberId,
     request: v1::AppendEntriesRequest,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     if request.read_answers.len() > READS_MAX {
-        return Err(Malformed("read_answers: too many"));
+        return Err(MalformedMessageError("read_answers: too many"));
     }
     let term = term(request.term)?;
     let level = level_from_wire(request.header.as_ref())?;
@@ -287,16 +290,18 @@ pub(crate) fn append_entries_from_wire(
     let mut index = previous.index;
     let mut entry_term = previous.term;
     for entry in &entries {
-        index = index.checked_add(1).ok_or(Malformed("entries: index"))?;
+        index = index
+            .checked_add(1)
+            .ok_or(MalformedMessageError("entries: index"))?;
         if entry.log_index != index {
-            return Err(Malformed("entries: not consecutive"));
+            return Err(MalformedMessageError("entries: not consecutive"));
         }
         if entry.term < entry_term || entry.term > term {
-            return Err(Malformed("entries: term"));
+            return Err(MalformedMessageError("entries: term"));
         }
         entry_term = entry.term;
     }
-    let read_answers = request.read_answers.iter().map(|answer| ReadAnswer {
+    let read_responses = request.read_answers.iter().map(|answer| ReadAnswer {
         id: answer.id,
         index: (!answer.refused).then_some(OperationIndex(answer.operation_index)),
     });
@@ -308,7 +313,7 @@ pub(crate) fn append_entries_from_wire(
         round: request.round,
         heartbeat: request.heartbeat,
         minimum_election_timeout: Duration::from_micros(request.minimum_election_timeout_micros),
-        read_answers: read_answers.collect(),
+        read_answers: read_responses.collect(),
     };
     Ok(Message {
         from,
@@ -320,9 +325,9 @@ pub(crate) fn append_entries_from_wire(
     })
 }
 
-/// The response for a [`Body::AppendEntriesResponse`].
+/// The response for a [`ReplicaMessageBody::AppendEntriesResponse`].
 pub(crate) fn append_response_to_wire(
-    envelope: Envelope,
+    envelope: RaftMessageEnvelope,
     response: AppendEntriesResponse,
 ) -> v1::AppendEntriesResponse {
     let conflict = response.conflict.map(|conflict| v1::Conflict {
@@ -358,14 +363,14 @@ pub(crate) fn append_response_from_wire(
     from: MemberId,
     to: MemberId,
     response: v1::AppendEntriesResponse,
-) -> Result<Message, Malformed> {
+) -> Result<Message, MalformedMessageError> {
     if response.read_requests.len() > READS_MAX {
-        return Err(Malformed("read_requests: too many"));
+        return Err(MalformedMessageError("read_requests: too many"));
     }
     let conflict = match response.conflict {
         None => None,
         Some(conflict) if conflict.hint_log_index > conflict.previous_log_index => {
-            return Err(Malformed("conflict: hint_log_index"));
+            return Err(MalformedMessageError("conflict: hint_log_index"));
         }
         Some(conflict) => Some(Conflict {
             previous: LogIndex(conflict.previous_log_index),
@@ -411,17 +416,17 @@ pub(crate) fn append_response_from_wire(
 }
 
 /// Checks a term: elections and leaders have terms from 1 on.
-pub(super) fn term(term: u64) -> Result<Term, Malformed> {
+pub(super) fn term(term: u64) -> Result<Term, MalformedMessageError> {
     if term == 0 {
-        Err(Malformed("term"))
+        Err(MalformedMessageError("term"))
     } else {
         Ok(Term(term))
     }
 }
 
-fn position(index: u64, term: u64) -> Result<LogPosition, Malformed> {
+fn position(index: u64, term: u64) -> Result<LogPosition, MalformedMessageError> {
     if index == 0 && term != 0 {
-        return Err(Malformed("log term at index 0"));
+        return Err(MalformedMessageError("log term at index 0"));
     }
     Ok(LogPosition {
         index: LogIndex(index),
@@ -448,9 +453,9 @@ mod tests {
         trusted: Some(UnixMicros(1_700_000_000_000_000)),
     });
 
-    fn envelope() -> Envelope {
+    fn envelope() -> RaftMessageEnvelope {
         let (cluster, from, to) = ids();
-        Envelope {
+        RaftMessageEnvelope {
             cluster,
             from,
             to,
@@ -528,10 +533,10 @@ mod tests {
             any::<u64>(),
             any::<u64>(),
         );
-        let answers = proptest::collection::vec((any::<u64>(), proptest::option::of(any::<u64>())), 0..4);
+        let responses = proptest::collection::vec((any::<u64>(), proptest::option::of(any::<u64>())), 0..4);
         let rest = (any::<bool>(), proptest::option::of(any::<u64>()));
-        (entries, numbers, answers, rest).prop_map(
-            |(entries, numbers, answers, (heartbeat, previous_hash))| {
+        (entries, numbers, responses, rest).prop_map(
+            |(entries, numbers, responses, (heartbeat, previous_hash))| {
                 let (index, term, commit, round, micros) = numbers;
                 let previous = LogPosition {
                     index: LogIndex(index),
@@ -556,7 +561,7 @@ mod tests {
                     round,
                     heartbeat,
                     minimum_election_timeout: Duration::from_micros(micros),
-                    read_answers: answers
+                    read_answers: responses
                         .into_iter()
                         .map(|(id, index)| ReadAnswer {
                             id,
@@ -572,7 +577,7 @@ mod tests {
         #[test]
         fn append_entries_round_trips(append in append_entries()) {
             let (_, from, to) = ids();
-            let bytes = append_entries_to_wire(envelope(), append.clone(), &mut Packer::default()).encode_to_vec();
+            let bytes = append_entries_to_wire(envelope(), append.clone(), &mut CachingEntryEncoder::default()).encode_to_vec();
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
@@ -583,7 +588,7 @@ mod tests {
         #[test]
         fn changed_requests_never_panic(append in append_entries(), changes in crate::wire::changes::few()) {
             let (_, from, to) = ids();
-            let request = append_entries_to_wire(envelope(), append, &mut Packer::default());
+            let request = append_entries_to_wire(envelope(), append, &mut CachingEntryEncoder::default());
             if let Some(request) = crate::wire::changes::apply(&request, &changes) {
                 let _ = append_entries_from_wire(from, to, request);
             }
@@ -806,7 +811,8 @@ mod tests {
             read_answers: Vec::new(),
         };
         let mut later =
-            append_entries_to_wire(envelope(), append.clone(), &mut Packer::default()).encode_to_vec();
+            append_entries_to_wire(envelope(), append.clone(), &mut CachingEntryEncoder::default())
+                .encode_to_vec();
         // Field 500, a number, as a later version may add it.
         later.extend([0xa0, 0x1f, 0x2a]);
         let later = v1::AppendEntriesRequest::decode(later.as_slice()).unwrap();

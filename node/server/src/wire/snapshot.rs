@@ -9,7 +9,7 @@ use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, W
 
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
-use super::{Malformed, header};
+use super::{MalformedMessageError, header};
 use raftlog_core::{
     HistoryOffer, HistoryStart, InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId,
     SnapshotPart,
@@ -17,8 +17,8 @@ use raftlog_core::{
 
 /// Maximum bytes of data in a message.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// Maximum length of the reason in a refusal.
-const WHY_BYTES_MAX: usize = 1 << 10;
+/// Maximum length of the reason in a rejection.
+const REASON_BYTES_MAX: usize = 1 << 10;
 
 /// The request for an [`InstallSnapshot`].
 pub(crate) fn install_snapshot_to_wire(
@@ -47,13 +47,13 @@ pub(crate) fn install_snapshot_from_wire(
     from: MemberId,
     to: MemberId,
     request: v1::InstallSnapshotRequest,
-) -> Result<InstallSnapshot, Malformed> {
+) -> Result<InstallSnapshot, MalformedMessageError> {
     let term = term(request.term)?;
-    let part = match request.part.ok_or(Malformed("part"))? {
+    let part = match request.part.ok_or(MalformedMessageError("part"))? {
         Part::Offer(offer) => SnapshotPart::Offer(manifest_from_wire(offer, term)?),
         Part::Data(data) => {
             if data.data.is_empty() || data.data.len() > PART_BYTES_MAX {
-                return Err(Malformed("data: length"));
+                return Err(MalformedMessageError("data: length"));
             }
             SnapshotPart::Data {
                 id: id(data.last_log_index, data.crc)?,
@@ -82,14 +82,16 @@ fn history_to_wire(offer: &HistoryOffer) -> v1::HistoryOffer {
     }
 }
 
-fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, Malformed> {
+fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, MalformedMessageError> {
     Ok(Box::new(HistoryOffer {
         start: HistoryStart {
             entry: LogIndex(offer.after_log_index),
-            position: offer.after.ok_or(Malformed("history: after"))?.into(),
+            position: offer.after.ok_or(MalformedMessageError("history: after"))?.into(),
         },
         configuration: configuration_from_wire(
-            offer.configuration.ok_or(Malformed("history: configuration"))?,
+            offer
+                .configuration
+                .ok_or(MalformedMessageError("history: configuration"))?,
         )?,
         parent: offer.parent.and_then(parent_from_wire),
         executed_by_parent: OperationIndex(offer.executed_by_parent),
@@ -106,7 +108,7 @@ pub(crate) fn manifest_to_wire(manifest: Manifest) -> v1::SnapshotManifest {
     }
 }
 
-fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifest, Malformed> {
+fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifest, MalformedMessageError> {
     // The leader has no snapshot.
     if offer == v1::SnapshotManifest::default() {
         return Ok(Manifest {
@@ -117,16 +119,16 @@ fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifes
         });
     }
     if offer.last_log_index == 0 {
-        return Err(Malformed("last_log_index"));
+        return Err(MalformedMessageError("last_log_index"));
     }
     if offer.last_log_term == 0 || offer.last_log_term > term.0 {
-        return Err(Malformed("last_log_term"));
+        return Err(MalformedMessageError("last_log_term"));
     }
     if offer.metadata.len() > METADATA_BYTES_MAX {
-        return Err(Malformed("metadata: length"));
+        return Err(MalformedMessageError("metadata: length"));
     }
     if offer.bytes == 0 || offer.bytes > DATA_BYTES_MAX {
-        return Err(Malformed("bytes"));
+        return Err(MalformedMessageError("bytes"));
     }
     Ok(Manifest {
         index: LogIndex(offer.last_log_index),
@@ -162,13 +164,13 @@ pub(crate) fn snapshot_response_from_wire(
     from: MemberId,
     to: MemberId,
     response: v1::InstallSnapshotResponse,
-) -> Result<InstallSnapshotResponse, Malformed> {
-    let answer = match response.answer.ok_or(Malformed("answer"))? {
+) -> Result<InstallSnapshotResponse, MalformedMessageError> {
+    let answer = match response.answer.ok_or(MalformedMessageError("answer"))? {
         Answer::GoOnAt(offset) => SnapshotAnswer::GoOnAt(offset),
         Answer::Received(bytes) => SnapshotAnswer::Received(bytes),
         Answer::Installed(Installed {}) => SnapshotAnswer::Installed,
-        Answer::Refused(Refused { why }) if why.len() <= WHY_BYTES_MAX => SnapshotAnswer::Refused(why),
-        Answer::Refused(_) => return Err(Malformed("why: length")),
+        Answer::Refused(Refused { why }) if why.len() <= REASON_BYTES_MAX => SnapshotAnswer::Refused(why),
+        Answer::Refused(_) => return Err(MalformedMessageError("why: length")),
     };
     Ok(InstallSnapshotResponse {
         from,
@@ -182,13 +184,13 @@ pub(crate) fn snapshot_response_from_wire(
 /// The snapshot that a caller downloads, and the first offset.
 pub(crate) fn download_from_wire(
     request: &v1::DownloadSnapshotRequest,
-) -> Result<(SnapshotId, u64), Malformed> {
+) -> Result<(SnapshotId, u64), MalformedMessageError> {
     Ok((id(request.last_log_index, request.crc)?, request.offset))
 }
 
-fn id(index: u64, crc: u32) -> Result<SnapshotId, Malformed> {
+fn id(index: u64, crc: u32) -> Result<SnapshotId, MalformedMessageError> {
     if index == 0 {
-        return Err(Malformed("last_log_index"));
+        return Err(MalformedMessageError("last_log_index"));
     }
     Ok(SnapshotId {
         index: LogIndex(index),

@@ -6,19 +6,19 @@ use raftlog_proto::v1;
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::{ClusterId, MemberId};
 
-use super::Malformed;
+use super::MalformedMessageError;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};
 use super::raft::level_to_wire;
-use crate::config::Config;
-use crate::handle::Handle;
+use crate::config::NodeServerConfig;
+use crate::handle::NodeCoreHandle;
 use crate::telemetry::readiness;
 use raftlog_core::{HistoryState, PeerReport, Role, Status};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(
     status: &Status,
-    core: &Handle,
-    config: &Config,
+    core: &NodeCoreHandle,
+    config: &NodeServerConfig,
     stopping: bool,
     guard: &AccessGuard,
 ) -> v1::NodeStatus {
@@ -120,7 +120,7 @@ pub(crate) fn status_to_wire(
         certificate_expires: security.expires().unwrap_or_default(),
         access_rules: guard.has_rules(),
         security_problem: guard.problem().unwrap_or_default(),
-        feature_level_wait: status.feature_level_holdback.map(holdback_to_wire),
+        feature_level_wait: status.feature_level_holdback.map(blocker_to_wire),
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
@@ -165,9 +165,9 @@ pub(crate) fn history_to_wire(status: &Status) -> Option<v1::HistoryStatus> {
 }
 
 /// Why a leader does not raise the feature level.
-pub(crate) fn holdback_to_wire(holdback: Holdback) -> v1::FeatureLevelWait {
+pub(crate) fn blocker_to_wire(blocker: Holdback) -> v1::FeatureLevelWait {
     use v1::FeatureLevelWaitKind as Kind;
-    let (kind, remaining) = match holdback {
+    let (kind, remaining) = match blocker {
         Holdback::NoAnswer(_) => (Kind::NoAnswer, 0),
         Holdback::OldNode(_) => (Kind::OldNode, 0),
         Holdback::NoReplicator(_) => (Kind::NoReplicator, 0),
@@ -178,9 +178,9 @@ pub(crate) fn holdback_to_wire(holdback: Holdback) -> v1::FeatureLevelWait {
     };
     v1::FeatureLevelWait {
         kind: kind.into(),
-        node: holdback.node().unwrap_or_default(),
+        node: blocker.node().unwrap_or_default(),
         remaining_milliseconds: remaining.try_into().unwrap_or(u64::MAX),
-        message: holdback.to_string(),
+        message: blocker.to_string(),
     }
 }
 
@@ -196,8 +196,8 @@ fn role_to_wire(role: Role) -> v1::Role {
 }
 
 /// The part of a peer's status that formation needs.
-pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerReport, Malformed> {
-    let member_id = MemberId::new(status.member_id).ok_or(Malformed("status: member_id"))?;
+pub(crate) fn peer_report(status: v1::NodeStatus) -> Result<PeerReport, MalformedMessageError> {
+    let member_id = MemberId::new(status.member_id).ok_or(MalformedMessageError("status: member_id"))?;
     let Some(cluster_id) = ClusterId::new(status.cluster_id) else {
         if status.was_removed {
             return Ok(PeerReport::WasRemoved);

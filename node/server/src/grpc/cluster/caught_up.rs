@@ -13,13 +13,13 @@ use raftlog_proto::v1::history_question::{Selection, Wanted};
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::replicator::member_history::MemberHistory;
+use crate::replicator::member_history::HistoryRequestRouter;
 
 /// The search for all consumers ends after this time, so that the caller still gets its snapshot.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 /// The value of `TakeSnapshotResponse.caught_up_consumers`.
-pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &MemberHistory) -> Vec<String> {
+pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &HistoryRequestRouter) -> Vec<String> {
     let until = Instant::now() + SEARCH_MAX;
     let last = snapshot.position.index;
     let all = snapshot
@@ -45,18 +45,22 @@ pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &MemberHistory)
 }
 
 /// Whether it is certain that no operation after the position up to `last` matches.
-async fn has_no_match(consumer: &StoredConsumer, last: OperationIndex, history: &MemberHistory) -> bool {
-    let mut question = HistoryQuestion {
+async fn has_no_match(
+    consumer: &StoredConsumer,
+    last: OperationIndex,
+    history: &HistoryRequestRouter,
+) -> bool {
+    let mut request = HistoryQuestion {
         from_index: consumer.position.0 + 1,
         to_index: last.0,
         selection: consumer.settings.to_wire().filter.map(Selection::Filter),
-        // The answer ends with the first match.
+        // The response ends with the first match.
         wanted: Some(Wanted::OperationsBytes(1)),
     };
-    while question.from_index <= question.to_index {
-        match history.find(&question).await {
-            Some(part) if part.operations.is_empty() && part.through_index >= question.from_index => {
-                question.from_index = part.through_index.saturating_add(1);
+    while request.from_index <= request.to_index {
+        match history.find(&request).await {
+            Some(part) if part.operations.is_empty() && part.through_index >= request.from_index => {
+                request.from_index = part.through_index.saturating_add(1);
             }
             _ => return false,
         }

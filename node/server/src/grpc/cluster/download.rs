@@ -6,7 +6,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::Status;
 
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::refusal;
+use crate::grpc::rejection;
 use raftlog_core::SnapshotId;
 
 /// Maximum number of concurrent downloads: each reads from the disk to which the log is written.
@@ -21,14 +21,14 @@ pub(crate) async fn run(
     _permit: OwnedSemaphorePermit,
 ) {
     loop {
-        let answer = match service.core.read_snapshot(snapshot, offset).await {
+        let response = match service.core.read_snapshot(snapshot, offset).await {
             Some(data) if data.is_empty() => return,
             Some(data) => Ok(chunk(&service, &mut offset, data)),
-            None => Err(refusal::snapshot_removed()),
+            None => Err(rejection::snapshot_removed()),
         };
-        let is_last = answer.is_err();
+        let is_last = response.is_err();
         tokio::select! {
-            taken = responses.send(answer) => if taken.is_err() || is_last { return },
+            taken = responses.send(response) => if taken.is_err() || is_last { return },
             () = service.lifecycle.drain.cancelled() => return,
         }
     }

@@ -1,5 +1,5 @@
 //! `ExportConsumers`: the committed table of consumers in pages, for archives. It lacks leases, waits and updates, which no restore
-//! continues, and which an archiver of version 0.3.0 would refuse.
+//! continues, and which an archiver of version 0.3.0 would reject.
 
 use raftlog_application::table::Changes;
 use raftlog_core::{CommittedTable, SnapshotRefusal};
@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::ClusterService;
-use crate::grpc::refusal;
-use crate::handle::Command;
+use crate::grpc::rejection;
+use crate::handle::NodeCoreCommand;
 
 /// Maximum size of the consumers in a page. It keeps a response below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 << 20;
@@ -19,13 +19,13 @@ impl ClusterService {
         &self,
         request: &v1::ExportConsumersRequest,
     ) -> Result<v1::ExportConsumersResponse, Status> {
-        let (answer, table) = oneshot::channel();
-        self.core.command(Command::Table(answer)).await;
+        let (response, table) = oneshot::channel();
+        self.core.command(NodeCoreCommand::ConsumerTable(response)).await;
         let table = table.await.map_err(|_| super::stopping())?;
-        let table = table.ok_or_else(|| refusal::snapshot(SnapshotRefusal::Unformed))?;
+        let table = table.ok_or_else(|| rejection::snapshot(SnapshotRefusal::Unformed))?;
         // A node that is cut off would report an old table as the current one.
         if !self.core.published().leader_is_live {
-            return Err(refusal::no_leader(None));
+            return Err(rejection::no_leader(None));
         }
         Ok(page(&table, request))
     }

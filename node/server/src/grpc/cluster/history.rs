@@ -1,5 +1,5 @@
 //! Guards the two calls that can lose history: the removal of a member, and `AcceptHistoryLoss`. Both ask all members for their status
-//! first, and [`Copies`] decides.
+//! first, and [`HistoryReplicas`] decides.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use super::{ClusterService, stopping};
-use crate::grpc::forward::{self, Hop, Needed};
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
+use crate::grpc::forward::{self, ForwardedAuthRequirement, ForwardingHop};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
 use crate::wire;
 
 /// A member that gives no status within this time is not known to have the history.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A removal waits this long for a whole copy, because a member that has just copied the history reconnects to its replicator.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// The pause before the members are asked again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum time for `AcceptHistoryLoss`, and the default if the caller sets no deadline.
-const ACCEPT_MAX: Duration = Duration::from_secs(30);
+const ACCEPT_LOSS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The status of this node, and those of the other members that have answered.
-struct Statuses {
+/// The status of this node, and those of the other members that have responded.
+struct CollectedMemberStatuses {
     own: v1::NodeStatus,
     others: Vec<v1::NodeStatus>,
 }
 
-impl Statuses {
+impl CollectedMemberStatuses {
     fn copies(&self) -> HistoryReplicas<'_> {
         HistoryReplicas::new(
             member::configuration(&self.own),
@@ -45,15 +45,15 @@ impl Statuses {
 }
 
 impl ClusterService {
-    async fn statuses(&self) -> Statuses {
+    async fn statuses(&self) -> CollectedMemberStatuses {
         let before = self.core.status().await;
         let others = before
             .configuration
             .members()
             .iter()
             .filter(|member| member.id != before.member_id);
-        let answers = join_all(others.map(|member| self.members.of(member, ANSWER_MAX))).await;
-        // This status is not newer than the answers. After the wait for a silent member, all others would seem to be behind.
+        let responses = join_all(others.map(|member| self.members.fetch(member, STATUS_TIMEOUT))).await;
+        // This status is not newer than the responses. After the wait for an unresponsive member, all others would seem to be behind.
         let own = wire::status_to_wire(
             &before,
             &self.core,
@@ -61,13 +61,13 @@ impl ClusterService {
             self.lifecycle.is_stopping(),
             &self.guard,
         );
-        Statuses {
+        CollectedMemberStatuses {
             own,
-            others: answers.into_iter().flatten().flatten().collect(),
+            others: responses.into_iter().flatten().flatten().collect(),
         }
     }
 
-    /// Refuses a change that may remove the last copy of the history.
+    /// Rejects a change that may remove the last copy of the history.
     pub(super) async fn check_removals(&self, change: &MembershipChange) -> Result<(), Status> {
         let leaving = change.changes.iter().filter_map(|change| match change {
             Change::Remove(id) => Some(id.get()),
@@ -91,7 +91,7 @@ impl ClusterService {
                 return Ok(());
             }
             if Instant::now() >= until {
-                return Err(last_copy(&copies));
+                return Err(last_copy_error(&copies));
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -101,10 +101,10 @@ impl ClusterService {
     pub(super) async fn accept_loss(
         &self,
         request: v1::AcceptHistoryLossRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<v1::AcceptHistoryLossResponse, Status> {
-        let timeout = timeout.map_or(ACCEPT_MAX, |timeout| timeout.min(ACCEPT_MAX));
+        let timeout = timeout.map_or(ACCEPT_LOSS_TIMEOUT, |timeout| timeout.min(ACCEPT_LOSS_TIMEOUT));
         let status = self.core.published();
         if request.member_id == status.member_id.get() {
             let accepted = tokio::time::timeout(timeout, self.accept_own_loss(&request)).await;
@@ -130,10 +130,10 @@ impl ClusterService {
             node: member.node,
             client_address: member.client_address.clone(),
         };
-        let hop = Hop {
+        let hop = ForwardingHop {
             leader: &receiver,
             origin,
-            needed: Needed::Permission(Permission::Admin),
+            needed: ForwardedAuthRequirement::Permission(Permission::Admin),
             timeout: Some(timeout),
         };
         let (address, mut client, request) = self.to_member(request, hop).await?;
@@ -150,7 +150,7 @@ impl ClusterService {
         let statuses = self.statuses().await;
         let own = &statuses.own;
         let checked = statuses.copies().check_loss(own, &request.lost_members);
-        checked.map_err(|why| not_lost(own.node, &why))?;
+        checked.map_err(|why| not_lost_error(own.node, &why))?;
         let mut response = v1::AcceptHistoryLossResponse {
             previous_first_index: own.first_index,
             first_index: history::node_first_index(own),
@@ -173,8 +173,8 @@ fn may_have_moved_history(leader: &raftlog_core::Status) -> bool {
     is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
 }
 
-fn last_copy(copies: &HistoryReplicas<'_>) -> Status {
-    refusal::invalid_change(match copies.whole().as_slice() {
+fn last_copy_error(copies: &HistoryReplicas<'_>) -> Status {
+    rejection::invalid_change(match copies.whole().as_slice() {
         [] => "no member is known to have the whole history, so the change may remove its last copy: see 'raftctl explain'".to_owned(),
         whole => format!(
             "the change would remove the last known copy of the whole history, on {}: wait until 'raftctl status' shows another member \
@@ -184,7 +184,7 @@ fn last_copy(copies: &HistoryReplicas<'_>) -> Status {
     })
 }
 
-fn not_lost(node: u32, why: &HistoryLossRejection) -> Status {
+fn not_lost_error(node: u32, why: &HistoryLossRejection) -> Status {
     let message = match why {
         HistoryLossRejection::NotLacking => {
             format!("node {node} has no lost history to give up: see 'raftctl explain'")

@@ -19,19 +19,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::config::Config;
+use crate::config::NodeServerConfig;
 use crate::grpc::deadline;
-use crate::grpc::forward::{self, Forwarder, Hop, Needed};
-use crate::grpc::member_status::MemberStatuses;
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
-use crate::handle::{Handle, PLACEHOLDER_ID};
-use crate::lifecycle::Lifecycle;
-use crate::peers::addresses::Addresses;
+use crate::grpc::forward::{self, ForwardedAuthRequirement, ForwardingHop, LeaderForwarder};
+use crate::grpc::member_status::MemberStatusClient;
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
+use crate::handle::{NodeCoreHandle, PLACEHOLDER_ID};
+use crate::lifecycle::ShutdownTokens;
+use crate::peers::addresses::PeerAddressBook;
 use crate::peers::reach;
-use crate::replicator::history::Connected;
-use crate::replicator::member_history::MemberHistory;
-use crate::telemetry::metrics::Metrics;
+use crate::replicator::hashes::OptionalReplicatorClient;
+use crate::replicator::member_history::HistoryRequestRouter;
+use crate::telemetry::metrics::NodeMetrics;
 use crate::wire;
 use raftlog_core::{Input, Leader, Output, Role, TakenSnapshot};
 
@@ -40,31 +40,31 @@ const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);
 
 #[derive(Clone)]
 pub(crate) struct ClusterService {
-    pub(crate) config: Arc<Config>,
-    pub(crate) core: Handle,
-    pub(crate) addresses: Arc<Addresses>,
-    pub(crate) lifecycle: Lifecycle,
-    pub(crate) metrics: Metrics,
+    pub(crate) config: Arc<NodeServerConfig>,
+    pub(crate) core: NodeCoreHandle,
+    pub(crate) addresses: Arc<PeerAddressBook>,
+    pub(crate) lifecycle: ShutdownTokens,
+    pub(crate) metrics: NodeMetrics,
     /// One permit for each download in progress.
     pub(crate) downloads: Arc<Semaphore>,
-    pub(crate) forwarder: Arc<Forwarder>,
-    pub(crate) members: Arc<MemberStatuses>,
+    pub(crate) forwarder: Arc<LeaderForwarder>,
+    pub(crate) members: Arc<MemberStatusClient>,
     pub(crate) guard: AccessGuard,
-    pub(crate) replicator: watch::Receiver<Connected>,
+    pub(crate) replicator: watch::Receiver<OptionalReplicatorClient>,
 }
 
 impl ClusterService {
     async fn transfer(
         &self,
         node: u32,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<v1::TransferLeadershipResponse, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
             (_, Role::Leader) => {
                 let target = (node != 0).then_some(node);
-                let transferred = self.core.transfer(target).await.map_err(refusal::transfer)?;
+                let transferred = self.core.transfer(target).await.map_err(rejection::transfer)?;
                 Ok(v1::TransferLeadershipResponse {
                     leader: Some(wire::leader_to_wire(&transferred.leader)),
                     term: transferred.term.0,
@@ -73,42 +73,42 @@ impl ClusterService {
             (Some(leader), _) if !origin.is_forwarded => {
                 let request = v1::TransferLeadershipRequest { node };
                 let (address, mut client, request) = self.to_leader(request, leader, origin, timeout).await?;
-                let answer = client.transfer_leadership(request).await;
-                answer
+                let response = client.transfer_leadership(request).await;
+                response
                     .map(Response::into_inner)
                     .map_err(|status| forward::failure(&address, &status))
             }
-            (leader, _) => Err(refusal::no_leader(leader.as_ref())),
+            (leader, _) => Err(rejection::no_leader(leader.as_ref())),
         }
     }
 
     async fn change(
         &self,
         request: v1::ChangeMembershipRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<v1::ChangeMembershipResponse, Status> {
         let status = self.core.published();
         match (&status.leader, status.role) {
             (_, Role::Leader) => {
                 let change = wire::membership_change_from_wire(PLACEHOLDER_ID, request)
-                    .map_err(refusal::invalid_change)?;
+                    .map_err(rejection::invalid_change)?;
                 self.check_promotions(&change, timeout).await?;
                 self.check_removals(&change).await?;
                 let changed = self.core.change_membership(change).await;
-                let configuration = changed.map_err(refusal::membership)?;
+                let configuration = changed.map_err(rejection::membership)?;
                 Ok(v1::ChangeMembershipResponse {
                     configuration: Some(wire::configuration_to_wire(&configuration)),
                 })
             }
             (Some(leader), _) if !origin.is_forwarded => {
                 let (address, mut client, request) = self.to_leader(request, leader, origin, timeout).await?;
-                let answer = client.change_membership(request).await;
-                answer
+                let response = client.change_membership(request).await;
+                response
                     .map(Response::into_inner)
                     .map_err(|status| forward::failure(&address, &status))
             }
-            (leader, _) => Err(refusal::no_leader(leader.as_ref())),
+            (leader, _) => Err(rejection::no_leader(leader.as_ref())),
         }
     }
 
@@ -117,13 +117,13 @@ impl ClusterService {
         &self,
         message: T,
         leader: &Leader,
-        origin: &Origin,
+        origin: &RequestOrigin,
         timeout: Option<Duration>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
-        let needed = Needed::Permission(Permission::Admin);
+        let needed = ForwardedAuthRequirement::Permission(Permission::Admin);
         self.to_member(
             message,
-            Hop {
+            ForwardingHop {
                 leader,
                 origin,
                 needed,
@@ -137,14 +137,14 @@ impl ClusterService {
     pub(super) async fn to_member<T>(
         &self,
         message: T,
-        hop: Hop<'_>,
+        hop: ForwardingHop<'_>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
         let leader = hop.leader;
         let dialer = &self.addresses.dialer;
         let used_tls = dialer.uses_tls();
         let status = self.core.published();
         let member = status.configuration.member(leader.member_id);
-        let member = member.ok_or_else(|| refusal::no_leader(None))?;
+        let member = member.ok_or_else(|| rejection::no_leader(None))?;
         let connect_timeout = self.config.election_timeout_min;
         let reached = reach::reach(&self.core, &self.addresses, member, connect_timeout).await;
         let (channel, address) = reached.map_err(|why| {
@@ -186,10 +186,10 @@ impl Cluster for ClusterService {
             to_member,
             members,
         };
-        match self.core.ask(input).await {
+        match self.core.request(input).await {
             Some(Output::Bootstrapped { result, .. }) => result
                 .map(|()| Response::new(v1::BootstrapResponse {}))
-                .map_err(refusal::bootstrap),
+                .map_err(rejection::bootstrap),
             _ => Err(stopping()),
         }
     }
@@ -199,7 +199,7 @@ impl Cluster for ClusterService {
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
         let timeout = deadline::of(request.metadata());
-        let origin = Origin::of(&request, self.core.published().member_id)?;
+        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
         let transfer = self.transfer(request.into_inner().node, &origin, timeout);
         let longest = timeout.unwrap_or(Duration::MAX);
         match tokio::time::timeout(longest, transfer).await {
@@ -217,7 +217,7 @@ impl Cluster for ClusterService {
         request: Request<v1::ChangeMembershipRequest>,
     ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
         let timeout = deadline::of(request.metadata());
-        let origin = Origin::of(&request, self.core.published().member_id)?;
+        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
         let change = self.change(request.into_inner(), &origin, timeout);
         let longest = timeout.unwrap_or(Duration::MAX);
         match tokio::time::timeout(longest, change).await {
@@ -234,7 +234,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::RaiseFeatureLevelRequest>,
     ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
-        let origin = Origin::of(&request, self.core.published().member_id)?;
+        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
         self.raise(&origin, deadline::of(request.metadata()))
             .await
             .map(Response::new)
@@ -244,7 +244,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::AcceptHistoryLossRequest>,
     ) -> Result<Response<v1::AcceptHistoryLossResponse>, Status> {
-        let origin = Origin::of(&request, self.core.published().member_id)?;
+        let origin = RequestOrigin::of(&request, self.core.published().member_id)?;
         let timeout = deadline::of(request.metadata());
         self.accept_loss(request.into_inner(), &origin, timeout)
             .await
@@ -278,8 +278,8 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
         let within = deadline::of(request.metadata()).unwrap_or(SNAPSHOT_WITHIN_MAX);
         let taken = self.core.take_snapshot(within.min(SNAPSHOT_WITHIN_MAX)).await;
-        let taken = taken.map_err(refusal::snapshot)?;
-        let history = MemberHistory::new(
+        let taken = taken.map_err(rejection::snapshot)?;
+        let history = HistoryRequestRouter::new(
             self.core.clone(),
             self.config.data_dir.clone(),
             self.guard.clone(),
@@ -308,7 +308,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<Self::DownloadSnapshotStream>, Status> {
         let (snapshot, offset) = wire::download_from_wire(&request.into_inner())?;
         let permit = Arc::clone(&self.downloads).try_acquire_owned();
-        let permit = permit.map_err(|_| refusal::backpressure())?;
+        let permit = permit.map_err(|_| rejection::backpressure())?;
         let (responses, outgoing) = mpsc::channel(1);
         tokio::spawn(download::run(self.clone(), snapshot, offset, responses, permit));
         Ok(Response::new(ReceiverStream::new(outgoing)))

@@ -1,5 +1,5 @@
 //! Keeps a learner that is not ready from becoming a voter. Consensus knows only that it has the log. Without a working replicator, it
-//! would execute nothing and answer no read.
+//! would execute nothing and serve no read.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::ClusterService;
-use super::history::{ANSWER_MAX, RETRY_DELAY};
-use crate::grpc::refusal;
+use super::history::{RETRY_DELAY, STATUS_TIMEOUT};
+use crate::grpc::rejection;
 
 /// A promotion waits this long, because a node connects to its replicator only once it has joined.
 const READY_WITHIN: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const READY_WITHIN: Duration = Duration::from_secs(5);
 const TIMEOUT_DIVISOR: u32 = 2;
 
 impl ClusterService {
-    /// Refuses a change without `force` that promotes a learner which is not ready.
+    /// Rejects a change without `force` that promotes a learner which is not ready.
     pub(super) async fn check_promotions(
         &self,
         change: &MembershipChange,
@@ -42,13 +42,13 @@ impl ClusterService {
         self.core
             .change_membership(dry_run)
             .await
-            .map_err(refusal::membership)?;
+            .map_err(rejection::membership)?;
         let wait = timeout.map_or(READY_WITHIN, |timeout| {
             READY_WITHIN.min(timeout / TIMEOUT_DIVISOR)
         });
         let until = Instant::now() + wait;
         for learner in learners {
-            while let Some(why) = self.promotion_obstacle(learner, ANSWER_MAX.min(wait)).await {
+            while let Some(why) = self.promotion_blocker(learner, STATUS_TIMEOUT.min(wait)).await {
                 if Instant::now() >= until {
                     let message = format!("{why}; try again once it is ready, or use force");
                     return Err(error::status(
@@ -63,8 +63,8 @@ impl ClusterService {
         Ok(())
     }
 
-    async fn promotion_obstacle(&self, learner: &Member, limit: Duration) -> Option<String> {
-        match self.members.of(learner, limit).await {
+    async fn promotion_blocker(&self, learner: &Member, limit: Duration) -> Option<String> {
+        match self.members.fetch(learner, limit).await {
             Ok(status) => member::promotion_obstacle(&status?),
             Err(failure) => Some(format!(
                 "node {} may not be ready: {}",

@@ -4,17 +4,17 @@ use raftlog_access::{ForceFlag, audit_consumer};
 use raftlog_consumers::{Request, Response, changed_consumer};
 
 use super::identity;
-use super::methods::EncodedResponse;
-use crate::grpc::origin::Origin;
+use super::methods::EncodedConsumerResponse;
+use crate::grpc::origin::RequestOrigin;
 
-/// The parts of a request that its line has.
-pub(super) struct Command {
+/// The parts of a request that appear in its audit line.
+pub(super) struct ConsumerAuditRecord {
     consumer: String,
     target: Option<String>,
     force: ForceFlag,
 }
 
-impl Command {
+impl ConsumerAuditRecord {
     /// `None` if the request is no command.
     pub(super) fn of(request: &Request) -> Option<Self> {
         let target = match request {
@@ -37,9 +37,9 @@ impl Command {
     }
 
     /// Writes the line, if the command belongs in the audit log.
-    pub(super) fn audit(self, answer: &EncodedResponse, origin: &Origin) {
+    pub(super) fn audit(self, answer: &EncodedConsumerResponse, origin: &RequestOrigin) {
         let target = match answer.decode().ok().filter(is_audited) {
-            Some(Response::Drop(response)) => listed(&response.indexes),
+            Some(Response::Drop(response)) => format_indexes(&response.indexes),
             Some(_) => self.target,
             None => return,
         };
@@ -70,8 +70,8 @@ fn is_audited(response: &Response) -> bool {
     }
 }
 
-/// `None` if there are no indexes, as in the answers of version 0.3.0.
-fn listed(indexes: &[u64]) -> Option<String> {
+/// `None` if there are no indexes, as in the responses of version 0.3.0.
+fn format_indexes(indexes: &[u64]) -> Option<String> {
     let texts: Vec<_> = indexes.iter().map(u64::to_string).collect();
     match texts.as_slice() {
         [] => None,

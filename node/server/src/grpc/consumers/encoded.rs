@@ -1,4 +1,4 @@
-//! Calls whose messages are already encoded, and stay so. An answer may have megabytes of operations, which a node only passes on.
+//! Calls whose messages are already encoded, and stay so. A response may have megabytes of operations, which a node only passes on.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 /// Each call begins with two buffers of this size, which grow as needed. The default is too large for the allocator's caches.
 const BUFFER_BYTES: usize = 512;
 
-/// Makes a unary call, and returns the message of its answer.
+/// Makes a unary call, and returns the message of its response.
 pub(super) async fn call(
     channel: Channel,
     path: PathAndQuery,
@@ -21,7 +21,7 @@ pub(super) async fn call(
     let mut client = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let ready = client.ready().await;
     ready.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
-    Ok(client.unary(request, path, Unchanged).await?.into_inner())
+    Ok(client.unary(request, path, PassthroughCodec).await?.into_inner())
 }
 
 /// The message in the first field of another, such as the response in a `ConsumerAnswer`.
@@ -31,9 +31,9 @@ pub(super) fn first_field(mut message: Bytes) -> Option<Bytes> {
     (wire_type == WireType::LengthDelimited && length <= message.len()).then(|| message.split_to(length))
 }
 
-struct Unchanged;
+struct PassthroughCodec;
 
-impl Codec for Unchanged {
+impl Codec for PassthroughCodec {
     type Encode = Vec<u8>;
     type Decode = Bytes;
     type Encoder = Self;
@@ -48,7 +48,7 @@ impl Codec for Unchanged {
     }
 }
 
-impl Encoder for Unchanged {
+impl Encoder for PassthroughCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -62,7 +62,7 @@ impl Encoder for Unchanged {
     }
 }
 
-impl Decoder for Unchanged {
+impl Decoder for PassthroughCodec {
     type Item = Bytes;
     type Error = Status;
 

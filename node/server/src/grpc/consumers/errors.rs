@@ -8,12 +8,15 @@ use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::NodeNumber;
 use tonic::{Code, Status};
 
-use super::kind::Kind;
+use super::kind::ConsumerRoutingKind;
 
 /// Rewords a timeout or a broken connection for the client of a consumer. The original messages are shared with submissions, and give
 /// advice about sessions.
-pub(super) fn for_client(kind: Kind, status: Status) -> Status {
-    let has_outcome = matches!(kind, Kind::Command | Kind::Acknowledge);
+pub(super) fn for_client(kind: ConsumerRoutingKind, status: Status) -> Status {
+    let has_outcome = matches!(
+        kind,
+        ConsumerRoutingKind::Command | ConsumerRoutingKind::Acknowledge
+    );
     let (reason, what) = match error::reason_of(&status).as_deref() {
         Some(reason::TIMED_OUT) => (reason::TIMED_OUT, "no answer within the deadline"),
         Some(reason::FORWARD_BROKEN | reason::STOPPING) => (
@@ -40,20 +43,20 @@ pub(super) fn for_client(kind: Kind, status: Status) -> Status {
     }
 }
 
-/// The error for a call that the replicator of this node has refused, or not answered.
-pub(super) fn of_replicator(status: &Status, node: NodeNumber) -> Status {
+/// The error for a call that the replicator of this node has rejected, or not responded to.
+pub(super) fn from_replicator(status: &Status, node: NodeNumber) -> Status {
     match error::reason_of(status).as_deref() {
-        // The replicator has refused this node, so the client is not at fault.
+        // The replicator has rejected this node, so the client is not at fault.
         Some(reason::UNAUTHENTICATED | reason::WRONG_MEMBER) => no_replicator(status.message()),
         // The client gets the replicator's error, but not the metadata of the connection to the replicator.
         Some(_) => Status::with_details(status.code(), status.message(), status.details().to_vec().into()),
         None if error::never_sent(status) => no_replicator(raftlog_text::root_cause(status)),
         None if status.code() == Code::Unimplemented => feature_unavailable(Holdback::OldReplicator(node)),
-        None => broken(),
+        None => connection_broken(),
     }
 }
 
-pub(super) fn broken() -> Status {
+pub(super) fn connection_broken() -> Status {
     error::status(
         Code::Aborted,
         reason::FORWARD_BROKEN,
@@ -116,16 +119,41 @@ pub(super) fn slow_clients() -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::refusal;
+    use crate::grpc::rejection;
 
     #[test]
     fn only_calls_that_change_something_have_an_unknown_outcome() {
         for (kind, status, expected, is_unknown) in [
-            (Kind::Command, broken(), reason::FORWARD_BROKEN, true),
-            (Kind::Acknowledge, refusal::timed_out(), reason::TIMED_OUT, true),
-            (Kind::Command, no_replicator("gone"), reason::NO_REPLICATOR, false),
-            (Kind::Pull, broken(), reason::NO_LEADER, false),
-            (Kind::View, refusal::timed_out(), reason::TIMED_OUT, false),
+            (
+                ConsumerRoutingKind::Command,
+                connection_broken(),
+                reason::FORWARD_BROKEN,
+                true,
+            ),
+            (
+                ConsumerRoutingKind::Acknowledge,
+                rejection::timed_out(),
+                reason::TIMED_OUT,
+                true,
+            ),
+            (
+                ConsumerRoutingKind::Command,
+                no_replicator("gone"),
+                reason::NO_REPLICATOR,
+                false,
+            ),
+            (
+                ConsumerRoutingKind::Pull,
+                connection_broken(),
+                reason::NO_LEADER,
+                false,
+            ),
+            (
+                ConsumerRoutingKind::ReadOnly,
+                rejection::timed_out(),
+                reason::TIMED_OUT,
+                false,
+            ),
         ] {
             let told = for_client(kind, status);
             assert_eq!(error::reason_of(&told).as_deref(), Some(expected), "{told}");

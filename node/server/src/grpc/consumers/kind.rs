@@ -2,23 +2,23 @@
 
 use raftlog_proto::v1::consumer_call::Request;
 
-/// How a call is treated on its way.
+/// How a node treats a call about consumers while it routes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ConsumerRoutingKind {
     Pull,
     Acknowledge,
     /// The call changes nothing.
-    View,
-    /// The call may change a consumer, and is answered once that change is committed.
+    ReadOnly,
+    /// The call may change a consumer, and gets its response once that change is committed.
     Command,
 }
 
-impl Kind {
+impl ConsumerRoutingKind {
     pub(super) fn of(request: &Request) -> Self {
         match request {
             Request::Pull(_) => Self::Pull,
             Request::Acknowledge(_) => Self::Acknowledge,
-            Request::Get(_) | Request::List(_) | Request::Queues(_) => Self::View,
+            Request::Get(_) | Request::List(_) | Request::Queues(_) => Self::ReadOnly,
             Request::Declare(_)
             | Request::Delete(_)
             | Request::Retry(_)

@@ -18,63 +18,67 @@ use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 
-use super::kind::Kind;
+use super::kind::ConsumerRoutingKind;
 use super::{ConsumerRouter, encoded, errors, identity, methods};
-use crate::grpc::operations::Route;
-use crate::grpc::origin::Origin;
+use crate::grpc::operations::RequestRoute;
+use crate::grpc::origin::RequestOrigin;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
-const PATIENCE: Duration = Duration::from_secs(1);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_WAIT: Duration = Duration::from_millis(25);
 const CALL_CONSUMERS: &str = "/raftlog.v1.Replicator/CallConsumers";
 
 impl ConsumerRouter {
-    /// Has this node's replicator answer a call. The call is repeated briefly while the replicator does not serve consumers yet.
-    pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Bytes, Status> {
+    /// Passes a call to this node's replicator. The call is retried briefly while the replicator does not serve consumers yet.
+    pub(super) async fn serve_as_leader(
+        &self,
+        mut request: Request,
+        origin: &RequestOrigin,
+    ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
-        let kind = Kind::of(&request);
-        let patient_until = Instant::now() + PATIENCE;
+        let kind = ConsumerRoutingKind::of(&request);
+        let patient_until = Instant::now() + RETRY_TIMEOUT;
         loop {
-            self.check_level(&request, &Route::ThisNode).await?;
+            self.check_level(&request, &RequestRoute::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 // The access rules have changed while the pull waits. It is sent again with the new permissions, and does not wait again.
-                () = guard.consumer_caller_changed(identity(origin), &caller), if kind == Kind::Pull => {
+                () = guard.consumer_caller_changed(identity(origin), &caller), if kind == ConsumerRoutingKind::Pull => {
                     if let Request::Pull(pull) = &mut request {
                         pull.wait_milliseconds = Some(0);
                     }
                     continue;
                 }
-                answer = self.ask_replicator(&request, caller.clone(), origin) => answer,
+                response = self.call_replicator(&request, caller.clone(), origin) => response,
             };
-            let reason = answer.as_ref().err().and_then(error::reason_of);
+            let reason = response.as_ref().err().and_then(error::reason_of);
             if !matches!(reason.as_deref(), Some(reason::NO_LEADER | reason::NO_REPLICATOR)) {
-                return answer;
+                return response;
             }
             let next = Instant::now() + RETRY_WAIT;
             let status = self.node.core.published();
-            let is_in_time = origin.execute_until().is_none_or(|until| next < until);
+            let is_in_time = origin.execution_deadline().is_none_or(|until| next < until);
             let is_patient = next < patient_until || status.is_founding;
             if !(status.role == Role::Leader && is_in_time && is_patient) {
-                return answer;
+                return response;
             }
             tokio::time::sleep_until(next).await;
         }
     }
 
-    async fn ask_replicator(
+    async fn call_replicator(
         &self,
         request: &Request,
         mut caller: v1::ConsumerCaller,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
         let node = self.node.config.node;
-        let commit = self.commit_index(Kind::of(request)).await?;
+        let commit = self.commit_index(ConsumerRoutingKind::of(request)).await?;
         let published = self.node.core.published();
         let replicator_level = published.replicator.feature_level;
-        if methods::is_after_level_4(request) && replicator_level == Some(FeatureLevel::CONSUMERS) {
+        if methods::is_unknown_to_old_leader(request) && replicator_level == Some(FeatureLevel::CONSUMERS) {
             return Err(errors::unknown_to_leader());
         }
         // After a rollback, version 0.3.0 would lock a client out of a consumer whose owner has several names.
@@ -102,8 +106,8 @@ impl ConsumerRouter {
             call.metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
-        let answer = encoded::call(channel, PathAndQuery::from_static(CALL_CONSUMERS), call).await;
-        let answer = answer.map_err(|status| {
+        let response = encoded::call(channel, PathAndQuery::from_static(CALL_CONSUMERS), call).await;
+        let response = response.map_err(|status| {
             let lacks_level = error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE);
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
                 let outside = outside.to_bytes().unwrap_or_default();
@@ -116,10 +120,10 @@ impl ConsumerRouter {
                     "the leader's replicator does not know the new feature level yet: try again",
                 )
             } else {
-                errors::of_replicator(&status, node)
+                errors::from_replicator(&status, node)
             }
         })?;
-        encoded::first_field(answer).ok_or_else(errors::broken)
+        encoded::first_field(response).ok_or_else(errors::connection_broken)
     }
 
     /// If the start of the request is a time, returns an index up to which all operations are earlier: see [`BEFORE_START`].
@@ -127,18 +131,20 @@ impl ConsumerRouter {
         let At::TimeMicros(time) = start_of(request)? else {
             return None;
         };
-        let _asking = self.asking.acquire().await;
+        let _asking = self.core_requests.acquire().await;
         Some(self.node.core.last_snapshot_before(UnixMicros(time)).await)
     }
 
-    /// The index up to which the answer has to take operations into account.
-    async fn commit_index(&self, kind: Kind) -> Result<OperationIndex, Status> {
+    /// The index up to which the response has to take operations into account.
+    async fn commit_index(&self, kind: ConsumerRoutingKind) -> Result<OperationIndex, Status> {
         let index = match kind {
             // Workers need no confirmation that this node still leads: the leases of a deposed leader only cause repeated deliveries. A
             // status from such a leader would be outdated.
-            Kind::Pull | Kind::Acknowledge => self.node.core.leader_commit().get(),
-            Kind::View | Kind::Command => {
-                let _asking = self.asking.acquire().await;
+            ConsumerRoutingKind::Pull | ConsumerRoutingKind::Acknowledge => {
+                self.node.core.leader_commit().get()
+            }
+            ConsumerRoutingKind::ReadOnly | ConsumerRoutingKind::Command => {
+                let _asking = self.core_requests.acquire().await;
                 self.node.core.confirmed_commit_index().await
             }
         };

@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
 use super::errors;
-use crate::grpc::refusal;
+use crate::grpc::rejection;
 
 /// A request of up to this size is harmless, whatever it contains. Only tokens, errors and subjects to retry make a valid one longer.
 const SHORT_BYTES_MAX: usize = 128 << 10;
@@ -18,7 +18,7 @@ const SHORT_BYTES_MAX: usize = 128 << 10;
 const FIELDS_MAX: usize = 16_384;
 
 /// The response of a method, as the replicator has encoded it.
-pub(crate) struct EncodedResponse {
+pub(crate) struct EncodedConsumerResponse {
     pub(super) method: &'static str,
     pub(super) message: Bytes,
 }
@@ -54,14 +54,14 @@ macro_rules! methods {
             }
         }
 
-        impl EncodedResponse {
+        impl EncodedConsumerResponse {
             pub(crate) fn decode(&self) -> Result<Response, Status> {
                 let message = self.message.clone();
                 let response = match self.method {
                     $($name => prost::Message::decode(message).map(Response::$variant).ok(),)*
                     _ => None,
                 };
-                response.ok_or_else(errors::broken)
+                response.ok_or_else(errors::connection_broken)
             }
         }
     };
@@ -83,13 +83,13 @@ methods! {
     Redeliver: "Redeliver",
 }
 
-/// Refuses a request that would take much memory to decode.
+/// Rejects a request that would take much memory to decode.
 fn check_size(method: &str, mut message: &[u8]) -> Result<(), Status> {
     if message.len() <= SHORT_BYTES_MAX {
         return Ok(());
     }
     if !matches!(method, "Acknowledge" | "RetryQueues") {
-        return Err(refusal::invalid(format!(
+        return Err(rejection::invalid(format!(
             "the request has {} bytes; the maximum for {method} is {SHORT_BYTES_MAX}",
             message.len()
         )));
@@ -102,7 +102,7 @@ fn check_size(method: &str, mut message: &[u8]) -> Result<(), Status> {
             .and_then(|(tag, wire_type)| skip_field(wire_type, tag, &mut message, DecodeContext::default()))
             .map_err(|error| Status::internal(error.to_string()))?;
     }
-    Err(refusal::invalid(
+    Err(rejection::invalid(
         "a request has at most 4,096 acks or 10,000 subjects: send several requests",
     ))
 }
@@ -126,7 +126,7 @@ pub(super) fn elements(request: &Request) -> usize {
 }
 
 /// Whether version 0.3.0 does not know the call.
-pub(super) fn is_after_level_4(request: &Request) -> bool {
+pub(super) fn is_unknown_to_old_leader(request: &Request) -> bool {
     matches!(
         request,
         Request::Pause(_) | Request::Resume(_) | Request::Redeliver(_)
@@ -134,7 +134,7 @@ pub(super) fn is_after_level_4(request: &Request) -> bool {
 }
 
 /// The name of a feature in the request that must not reach version 0.3.0, which would go on delivering.
-pub(super) fn feature_of_level_5(request: &Request) -> Option<&'static str> {
+pub(super) fn gated_feature(request: &Request) -> Option<&'static str> {
     match request {
         Request::Declare(request) if request.settings.as_ref()?.delay_milliseconds() > 0 => Some("delay"),
         Request::Pull(request) if request.delay_milliseconds() > 0 => Some("delay"),

@@ -1,4 +1,4 @@
-//! Routes every call about consumers, from gRPC or from the HTTP API, to the leader, and from there to its replicator, which answers it.
+//! Routes every call about consumers, from gRPC or from the HTTP API, to the leader, and from there to its replicator, which serves it.
 //!
 //! These calls have their own budgets and connections, so that workers never take those of writers. Dropping a call cancels it at the
 //! leader and at the replicator.
@@ -36,40 +36,40 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
-use crate::grpc::forward::{Forwarder, Hop, Needed};
-use crate::grpc::limits::Limits;
-use crate::grpc::operations::{OperationsService, Route};
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
-use crate::relay::Upstream;
-use crate::telemetry::metrics::{Reason, reason_of};
-use kind::Kind;
-use methods::EncodedResponse;
+use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop, LeaderForwarder};
+use crate::grpc::limits::RequestMemoryLimits;
+use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
+use crate::relay::ReplicatorUpstream;
+use crate::telemetry::metrics::{ErrorReasonLabel, reason_of};
+use kind::ConsumerRoutingKind;
+use methods::EncodedConsumerResponse;
 pub(crate) use service::{ConsumersServer, SERVICE};
 
 /// Maximum time for a call, and the default if the caller sets no deadline. A pull may wait for a minute of it.
-const CALL_MAX: Duration = Duration::from_secs(90);
-/// A pull waits this much longer once the leader has changed or this node drains. Its answer may be on its way, and the leases in it would
+const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(90);
+/// A pull waits this much longer once the leader has changed or this node drains. Its response may be on its way, and the leases in it would
 /// outlast the change.
-const ANSWER_GRACE: Duration = Duration::from_millis(250);
+const RESPONSE_GRACE: Duration = Duration::from_millis(250);
 /// Maximum size of a request, which has to fit into a message for the replicator.
 const REQUEST_BYTES_MAX: usize = 6 << 20;
-/// The budget for long answers on their way to clients.
-const ANSWERS_BYTES_MAX: usize = 64 << 20;
-/// Maximum number of long answers that wait for that budget.
-const WAITING_ANSWERS_MAX: usize = 64;
-/// Maximum number of these calls in the queue of the node's core. They must not fill it, because submissions would then be refused.
-const ASKING_MAX: usize = 256;
-/// [`Slots`] lets its calls use half of the connections that it is given. Watches are given all connections of the port, and pulls half of
+/// The memory budget for long responses in flight to clients.
+const RESPONSES_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of long responses that wait for that budget.
+const WAITING_RESPONSES_MAX: usize = 64;
+/// Maximum number of these calls in the queue of the node's core. They must not fill it, because submissions would then be rejected.
+const CORE_REQUESTS_MAX: usize = 256;
+/// [`StreamLimiter`] lets its calls use half of the connections that it is given. Watches are given all connections of the port, and pulls half of
 /// them. So pulls may use a quarter, and another quarter is always left for writers.
 const PULL_CONNECTIONS_DIVISOR: usize = 2;
 
 raftlog_metrics::declare! {
-    struct Metrics {
+    struct ConsumerRouterMetrics {
         /// Pulls that are in progress at this node, including those that it forwards
         pulls: Gauge = "raftlog_node_pulls",
         /// Calls about consumers that failed at this node, by reason
-        refusals: Family<Reason, Counter> = "raftlog_node_consumer_refusals",
+        refusals: Family<ErrorReasonLabel, Counter> = "raftlog_node_consumer_refusals",
         /// Bytes of long answers about consumers that are not yet written to their clients
         buffered: Gauge = "raftlog_node_consumer_buffer_bytes",
         /// Long answers about consumers that were aborted because their clients were slow, and others needed their memory
@@ -80,43 +80,43 @@ raftlog_metrics::declare! {
 /// Takes the calls about consumers that arrive at this node, applies the node's limits, and passes them on.
 pub(crate) struct ConsumerRouter {
     node: OperationsService,
-    /// The way to the leader.
-    forwarder: Forwarder,
-    /// The way to this node's replicator.
-    upstream: Upstream,
+    /// Forwards calls to the leader.
+    forwarder: LeaderForwarder,
+    /// The connections to this node's replicator.
+    upstream: ReplicatorUpstream,
     leader: watch::Receiver<Option<MemberId>>,
-    limits: Limits,
+    limits: RequestMemoryLimits,
     pulls: Arc<StreamLimiter>,
-    /// Has [`ASKING_MAX`] permits.
-    asking: Semaphore,
-    /// The memory for long answers.
-    answers: Arc<MemoryBudget>,
-    metrics: Metrics,
+    /// Has [`CORE_REQUESTS_MAX`] permits.
+    core_requests: Semaphore,
+    /// The memory for long responses.
+    response_budget: Arc<MemoryBudget>,
+    metrics: ConsumerRouterMetrics,
 }
 
 impl ConsumerRouter {
     /// `forwarder` must not be that of submissions. `connections_max` is the limit of the port.
     pub(crate) fn new(
         node: OperationsService,
-        forwarder: Forwarder,
-        upstream: Upstream,
+        forwarder: LeaderForwarder,
+        upstream: ReplicatorUpstream,
         leader: watch::Receiver<Option<MemberId>>,
         connections_max: usize,
     ) -> Self {
-        let metrics = Metrics::default();
+        let metrics = ConsumerRouterMetrics::default();
         Self {
             forwarder,
             upstream,
             leader,
-            limits: Limits::new(&node.metrics),
+            limits: RequestMemoryLimits::new(&node.metrics),
             pulls: StreamLimiter::new(
                 PULLS_MAX,
                 connections_max / PULL_CONNECTIONS_DIVISOR,
                 &metrics.pulls,
                 &Counter::default(),
             ),
-            asking: Semaphore::new(ASKING_MAX),
-            answers: MemoryBudget::new(ANSWERS_BYTES_MAX, &metrics.buffered, &metrics.evicted),
+            core_requests: Semaphore::new(CORE_REQUESTS_MAX),
+            response_budget: MemoryBudget::new(RESPONSES_BYTES_MAX, &metrics.buffered, &metrics.evicted),
             metrics,
             node,
         }
@@ -126,22 +126,24 @@ impl ConsumerRouter {
         self.metrics.register(registry);
     }
 
-    /// Answers a call that the guard has admitted. The share stands for the memory of a long answer.
+    /// Serves a call that has passed access control. The returned share reserves the memory of a long response.
     pub(crate) async fn call(
         &self,
         request: Request,
-        origin: &Origin,
-    ) -> Result<(EncodedResponse, MemoryBudgetShare), Status> {
+        origin: &RequestOrigin,
+    ) -> Result<(EncodedConsumerResponse, MemoryBudgetShare), Status> {
         let method = methods::name(&request);
-        let kind = Kind::of(&request);
-        let command = audit::Command::of(&request);
-        let latest = Instant::now() + CALL_MAX;
-        let deadline = origin.answer_until().map_or(latest, |until| until.min(latest));
-        let answer = timeout_at(deadline, self.within_limits(request, origin)).await;
-        let answer = answer.unwrap_or_else(|_| Err(refusal::timed_out()));
-        let answer = answer.map_err(|status| errors::for_client(kind, status));
-        match (&answer, command) {
-            (Ok((answer, _)), Some(command)) => command.audit(answer, origin),
+        let kind = ConsumerRoutingKind::of(&request);
+        let command = audit::ConsumerAuditRecord::of(&request);
+        let latest = Instant::now() + CALL_TIMEOUT_MAX;
+        let deadline = origin
+            .response_deadline()
+            .map_or(latest, |until| until.min(latest));
+        let response = timeout_at(deadline, self.within_limits(request, origin)).await;
+        let response = response.unwrap_or_else(|_| Err(rejection::timed_out()));
+        let response = response.map_err(|status| errors::for_client(kind, status));
+        match (&response, command) {
+            (Ok((response, _)), Some(command)) => command.audit(response, origin),
             (Err(status), _) if status.code() == Code::PermissionDenied => {
                 self.node
                     .guard
@@ -149,40 +151,45 @@ impl ConsumerRouter {
             }
             _ => {}
         }
-        answer.inspect_err(|status| self.count_refusal(status))
+        response.inspect_err(|status| self.count_rejection(status))
     }
 
-    fn count_refusal(&self, refused: &Status) {
-        let reason = reason_of(refused);
-        self.metrics.refusals.get_or_create(&Reason { reason }).inc();
+    fn count_rejection(&self, rejected: &Status) {
+        let reason = reason_of(rejected);
+        self.metrics
+            .refusals
+            .get_or_create(&ErrorReasonLabel { reason })
+            .inc();
     }
 
     async fn within_limits(
         &self,
         request: Request,
-        origin: &Origin,
-    ) -> Result<(EncodedResponse, MemoryBudgetShare), Status> {
+        origin: &RequestOrigin,
+    ) -> Result<(EncodedConsumerResponse, MemoryBudgetShare), Status> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
-            return Err(refusal::invalid(format!(
+            return Err(rejection::invalid(format!(
                 "the request has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}: send several requests, or shorter errors"
             )));
         }
         let reservation = self.limits.try_reserve(methods::elements(&request), bytes);
-        let _reservation = reservation.ok_or_else(refusal::backpressure)?;
-        let mut share = self.answers.share_for(identity(origin).fairness_key(origin.from));
+        let _reservation = reservation.ok_or_else(rejection::backpressure)?;
+        let mut share = self
+            .response_budget
+            .share_for(identity(origin).fairness_key(origin.from));
         let method = methods::name(&request);
-        let is_pull = Kind::of(&request) == Kind::Pull;
+        let is_pull = ConsumerRoutingKind::of(&request) == ConsumerRoutingKind::Pull;
         let asks_for_subject = matches!(&request, Request::List(list) if list.subject.is_some());
         let message = if is_pull {
             self.pull(request, origin).await?
         } else {
             let route = self.node.route(origin.is_forwarded)?;
-            self.pass_on(request, &route, origin).await?
+            self.dispatch(request, &route, origin).await?
         };
-        let mut answer = EncodedResponse { method, message };
+        let mut response = EncodedConsumerResponse { method, message };
         if asks_for_subject
-            && let Response::List(list) = answer.decode()?
+            && let Response::List(list) = response.decode()?
             && list.consumers.iter().any(|it| it.queue.is_none())
         {
             return Err(errors::unknown_to_leader());
@@ -190,28 +197,28 @@ impl ConsumerRouter {
         let guard = &self.node.guard;
         if is_pull
             && guard.hides_operations_from(Some(identity(origin)))
-            && let Response::Pull(mut pulled) = answer.decode()?
+            && let Response::Pull(mut pulled) = response.decode()?
         {
             guard.check_leases(identity(origin), &mut pulled)?;
-            answer.message = pulled.encode_to_vec().into();
+            response.message = pulled.encode_to_vec().into();
         }
-        let bytes = answer.message.len();
+        let bytes = response.message.len();
         if bytes > PIECE_BYTES && !share.try_grow(bytes) {
-            if self.answers.waiting() >= WAITING_ANSWERS_MAX {
+            if self.response_budget.waiting() >= WAITING_RESPONSES_MAX {
                 return Err(errors::slow_clients());
             }
             share.grow(bytes).await;
         }
-        Ok((answer, share))
+        Ok((response, share))
     }
 
     /// Passes on a pull. It may wait for long, so it needs a slot, and it ends if the leader changes or this node stops.
-    async fn pull(&self, request: Request, origin: &Origin) -> Result<Bytes, Status> {
+    async fn pull(&self, request: Request, origin: &RequestOrigin) -> Result<Bytes, Status> {
         let slot = self.pulls.take(streams::StreamSlotKind::Following, origin.from);
         let _slot = slot.map_err(errors::too_many_pulls)?;
-        if self.answers.waiting() > 0 {
-            // The memory for answers is used up. Leases would expire while their answer waits for it, so the pull waits first.
-            self.answers
+        if self.response_budget.waiting() > 0 {
+            // The memory for responses is used up. Leases would expire while their response waits for it, so the pull waits first.
+            self.response_budget
                 .share_for(identity(origin).fairness_key(origin.from))
                 .grow(1)
                 .await;
@@ -220,8 +227,8 @@ impl ConsumerRouter {
         leader.mark_unchanged();
         let route = self.node.route(origin.is_forwarded)?;
         let serving = match &route {
-            Route::ThisNode => self.node.core.published().member_id,
-            Route::Leader(leader) => leader.member_id,
+            RequestRoute::ThisNode => self.node.core.published().member_id,
+            RequestRoute::Leader(leader) => leader.member_id,
         };
         let replaced = async { while leader.changed().await.is_ok() && *leader.borrow() == Some(serving) {} };
         let drain = &self.node.lifecycle.drain;
@@ -233,27 +240,32 @@ impl ConsumerRouter {
                 () = replaced => errors::no_leader("the leader has changed: pull again"),
                 () = drain.cancelled() => errors::stopping(),
             };
-            sleep(ANSWER_GRACE).await;
+            sleep(RESPONSE_GRACE).await;
             why
         };
         tokio::select! {
             biased;
-            answer = self.pass_on(request, &route, origin) => answer,
+            response = self.dispatch(request, &route, origin) => response,
             why = ended => Err(why),
         }
     }
 
-    async fn pass_on(&self, request: Request, route: &Route, origin: &Origin) -> Result<Bytes, Status> {
-        if let Some(feature) = methods::feature_of_level_5(&request)
+    async fn dispatch(
+        &self,
+        request: Request,
+        route: &RequestRoute,
+        origin: &RequestOrigin,
+    ) -> Result<Bytes, Status> {
+        if let Some(feature) = methods::gated_feature(&request)
             && let Some(why) = self
-                .why_below(FeatureLevel::STORED_LEASES, &request, route)
+                .missing_level(FeatureLevel::STORED_LEASES, &request, route)
                 .await?
         {
             return Err(errors::below_level_5(feature, &why));
         }
         match route {
-            Route::ThisNode => self.lead(request, origin).await,
-            Route::Leader(leader) => {
+            RequestRoute::ThisNode => self.serve_as_leader(request, origin).await,
+            RequestRoute::Leader(leader) => {
                 self.check_level(&request, route).await?;
                 Box::pin(self.forward(&request, leader, origin)).await
             }
@@ -262,11 +274,11 @@ impl ConsumerRouter {
 
     /// `None` if the cluster has this level, or is about to. Workers end at `FEATURE_UNAVAILABLE`, so while a new cluster forms, their
     /// calls fail as they did before it had a leader.
-    async fn why_below(
+    async fn missing_level(
         &self,
         level: FeatureLevel,
         request: &Request,
-        route: &Route,
+        route: &RequestRoute,
     ) -> Result<Option<String>, Status> {
         if self.node.core.published().feature_level >= Some(level) {
             return Ok(None);
@@ -275,43 +287,50 @@ impl ConsumerRouter {
             request,
             Request::Declare(_) | Request::Pull(_) | Request::Acknowledge(_)
         );
-        match Box::pin(self.node.why_below(level, route)).await? {
+        match Box::pin(self.node.missing_level(level, route)).await? {
             Some(missing) if missing.is_forming && is_of_worker => Err(errors::forming(&missing.why)),
             missing => Ok(missing.map(|missing| missing.why)),
         }
     }
 
-    async fn check_level(&self, request: &Request, route: &Route) -> Result<(), Status> {
-        let why = self.why_below(FeatureLevel::CONSUMERS, request, route).await?;
+    async fn check_level(&self, request: &Request, route: &RequestRoute) -> Result<(), Status> {
+        let why = self
+            .missing_level(FeatureLevel::CONSUMERS, request, route)
+            .await?;
         why.map_or(Ok(()), |why| Err(errors::feature_unavailable(why)))
     }
 
-    async fn forward(&self, request: &Request, leader: &Leader, origin: &Origin) -> Result<Bytes, Status> {
-        let hop = Hop {
+    async fn forward(
+        &self,
+        request: &Request,
+        leader: &Leader,
+        origin: &RequestOrigin,
+    ) -> Result<Bytes, Status> {
+        let hop = ForwardingHop {
             leader,
             origin,
             // The creator of a consumer becomes its owner, so the leader needs its name even if there are no access rules.
             needed: match request {
-                Request::Declare(_) => Needed::Submitter,
-                _ => Needed::Identity,
+                Request::Declare(_) => ForwardedAuthRequirement::Submitter,
+                _ => ForwardedAuthRequirement::Identity,
             },
             timeout: origin.time.map(|(_, timeout)| timeout),
         };
-        let is_new = methods::is_after_level_4(request);
+        let is_new = methods::is_unknown_to_old_leader(request);
         let connection = self.forwarder.connection(leader)?;
         let (path, message) = methods::encode(request);
         let request = self.forwarder.request(message, hop, connection.uses_tls())?;
         let call = encoded::call(connection.channel, path, request);
-        match self.forwarder.answer(leader, call).await {
+        match self.forwarder.await_response(leader, call).await {
             Err(status) if status.code() == Code::Unimplemented && is_new => Err(errors::unknown_to_leader()),
             Err(status) if status.code() == Code::Unimplemented => {
                 Err(errors::feature_unavailable(Holdback::OldNode(leader.node)))
             }
-            answer => answer,
+            response => response,
         }
     }
 }
 
-fn identity(origin: &Origin) -> &CallerIdentity {
+fn identity(origin: &RequestOrigin) -> &CallerIdentity {
     origin.identity.as_ref().unwrap_or(&CallerIdentity::Anonymous)
 }

@@ -1,4 +1,4 @@
-//! The gRPC service Consumers. The generated server would decode a request before its size is checked, and hand a long answer to the
+//! The gRPC service Consumers. The generated server would decode a request before its size is checked, and hand a long response to the
 //! connection as a whole.
 
 use std::convert::Infallible;
@@ -18,14 +18,14 @@ use tonic::codegen::{BoxFuture, Service};
 use tonic::metadata::{AsciiMetadataValue, GRPC_CONTENT_TYPE};
 
 use super::{ConsumerRouter, methods};
-use crate::grpc::intake::Messages;
-use crate::grpc::origin::Origin;
-use crate::grpc::{callers, shortcut};
+use crate::grpc::intake::GrpcMessageReader;
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::{callers, fast_path};
 
 /// The paths of the methods begin with this.
 pub(crate) const SERVICE: &str = "/raftlog.v1.Consumers/";
-/// While others wait for its memory, a client has this time to read a long answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// While others wait for its memory, a client has this time to read a long response.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct ConsumersServer(pub(crate) Arc<ConsumerRouter>);
@@ -55,25 +55,25 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
     let reading = async move {
         callers::admit_connection(request.extensions(), request.headers())?;
         check_encoding(&request)?;
-        let messages = Messages::of(&mut request);
+        let messages = GrpcMessageReader::of(&mut request);
         let own = consumers.node.core.published().member_id;
-        let origin = Origin::of(&tonic::Request::from_http(request.map(drop)), own)?;
-        let message = messages.only(&consumers.limits.arriving_call_bytes).await?;
+        let origin = RequestOrigin::of(&tonic::Request::from_http(request.map(drop)), own)?;
+        let message = messages.read_unary(&consumers.limits.arriving_call_bytes).await?;
         Ok::<_, Status>((methods::decode(method, message)?, origin))
     };
     let (request, origin) = reading
         .await
-        .inspect_err(|status| consumers.count_refusal(status))?;
+        .inspect_err(|status| consumers.count_rejection(status))?;
     let (answer, share) = consumers.call(request, &origin).await?;
     let data = [&prefix(answer.message.len())[..], &answer.message[..]].concat();
     Ok(if share.bytes() == 0 {
-        shortcut::with_message(data)
+        fast_path::with_message(data)
     } else {
         paced(data, share)
     })
 }
 
-/// Refuses another compression than gzip, as a generated server does.
+/// Rejects another compression than gzip, as a generated server does.
 fn check_encoding(request: &Request<Body>) -> Result<(), Status> {
     let encoding = request.headers().get("grpc-encoding");
     if encoding.is_none_or(|name| name == "gzip" || name == "identity") {
@@ -87,15 +87,15 @@ fn check_encoding(request: &Request<Body>) -> Result<(), Status> {
 
 /// Returns a response that keeps its share of the memory until it is written. It is aborted if its client is too slow.
 fn paced(data: Vec<u8>, share: MemoryBudgetShare) -> Response<Body> {
-    let (mut outlet, body) = PacedBodyWriter::open(None);
+    let (mut writer, body) = PacedBodyWriter::open(None);
     tokio::spawn(async move {
         // If the client has gone, writing does not wait.
         tokio::select! {
             biased;
-            () = outlet.write(&data) => {}
-            () = share.evicted(Instant::now() + PATIENCE) => return,
+            () = writer.write(&data) => {}
+            () = share.evicted(Instant::now() + SLOW_CLIENT_TIMEOUT) => return,
         }
-        outlet.complete_with(&Status::ok(""));
+        writer.complete_with(&Status::ok(""));
     });
     let mut response = Response::new(Body::new(body));
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);

@@ -22,23 +22,23 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::grpc::forward::{Hop, Needed};
-use crate::grpc::operations::{OperationsService, Route};
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
-use crate::replicator::member_history::MemberHistory;
+use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
+use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
+use crate::replicator::member_history::HistoryRequestRouter;
 
 /// Maximum time for a call, and the default if the caller sets no deadline.
-const CALL_MAX: Duration = Duration::from_mins(1);
-/// This many calls ask replicators at a time. The others wait, within the node's limit on requests in progress.
-const ASKING_MAX: usize = 8;
+const CALL_TIMEOUT_MAX: Duration = Duration::from_mins(1);
+/// This many calls query replicators at a time. The others wait, within the node's limit on requests in progress.
+const REPLICATOR_CALLS_MAX: usize = 8;
 
-/// Clones share its state.
+/// The implementation of the service Erasures. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct ErasureService {
     operations: OperationsService,
-    history: Arc<MemberHistory>,
-    asking: Arc<Semaphore>,
+    history: Arc<HistoryRequestRouter>,
+    replicator_calls: Arc<Semaphore>,
 }
 
 #[tonic::async_trait]
@@ -46,7 +46,7 @@ impl Erasures for ErasureService {
     async fn erase(&self, request: Request<v1::EraseRequest>) -> Result<Response<v1::EraseResponse>, Status> {
         let origin = self.operations.origin(&request)?;
         self.operations
-            .answer(self.begin(request.into_inner(), &origin).await)
+            .respond(self.begin(request.into_inner(), &origin).await)
     }
 
     async fn get_erasure(
@@ -55,16 +55,16 @@ impl Erasures for ErasureService {
     ) -> Result<Response<v1::GetErasureResponse>, Status> {
         let origin = self.operations.origin(&request)?;
         self.operations
-            .answer(self.progress(request.into_inner(), &origin).await)
+            .respond(self.progress(request.into_inner(), &origin).await)
     }
 }
 
 impl ErasureService {
-    pub(crate) fn new(operations: OperationsService, history: Arc<MemberHistory>) -> Self {
+    pub(crate) fn new(operations: OperationsService, history: Arc<HistoryRequestRouter>) -> Self {
         Self {
             operations,
             history,
-            asking: Arc::new(Semaphore::new(ASKING_MAX)),
+            replicator_calls: Arc::new(Semaphore::new(REPLICATOR_CALLS_MAX)),
         }
     }
 
@@ -72,16 +72,17 @@ impl ErasureService {
     pub(crate) async fn begin(
         &self,
         request: v1::EraseRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<v1::EraseResponse, Status> {
-        preconditions::of_node(&self.operations.config)?;
+        preconditions::check_node(&self.operations.config)?;
         let bytes = prost::Message::encoded_len(&request);
         self.within_limits(origin, bytes, async {
-            let Route::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+            let RequestRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
                 return self.erase_as_leader(request, origin).await;
             };
-            let (mut client, request) = self.to_leader(request, &leader, origin, Needed::Submitter)?;
-            self.answer_of(&leader, client.erase(request)).await
+            let (mut client, request) =
+                self.to_leader(request, &leader, origin, ForwardedAuthRequirement::Submitter)?;
+            self.await_response(&leader, client.erase(request)).await
         })
         .await
     }
@@ -90,22 +91,26 @@ impl ErasureService {
     pub(crate) async fn progress(
         &self,
         request: v1::GetErasureRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<v1::GetErasureResponse, Status> {
         self.within_limits(origin, size_of_val(&request), async {
-            let Route::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
-                return self.ask_members(request).await;
+            let RequestRoute::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+                return self.query_members(request).await;
             };
-            let (mut client, request) =
-                self.to_leader(request, &leader, origin, Needed::Permission(Permission::Erase))?;
-            self.answer_of(&leader, client.get_erasure(request)).await
+            let (mut client, request) = self.to_leader(
+                request,
+                &leader,
+                origin,
+                ForwardedAuthRequirement::Permission(Permission::Erase),
+            )?;
+            self.await_response(&leader, client.get_erasure(request)).await
         })
         .await
     }
 
     async fn within_limits<T>(
         &self,
-        origin: &Origin,
+        origin: &RequestOrigin,
         bytes: usize,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
@@ -113,8 +118,10 @@ impl ErasureService {
             .operations
             .limits
             .try_reserve(1, bytes)
-            .ok_or_else(refusal::backpressure)?;
-        let limit = origin.time.map_or(CALL_MAX, |(_, timeout)| timeout.min(CALL_MAX));
+            .ok_or_else(rejection::backpressure)?;
+        let limit = origin
+            .time
+            .map_or(CALL_TIMEOUT_MAX, |(_, timeout)| timeout.min(CALL_TIMEOUT_MAX));
         timeout(limit, call).await.unwrap_or_else(|_| {
             let message =
                 "no answer within the deadline, so the outcome is unknown: repeat the call, which is safe";
@@ -126,13 +133,13 @@ impl ErasureService {
         &self,
         message: T,
         leader: &Leader,
-        origin: &Origin,
-        needed: Needed,
+        origin: &RequestOrigin,
+        needed: ForwardedAuthRequirement,
     ) -> Result<(ErasuresClient<Channel>, Request<T>), Status> {
         let timeout = origin.time.map(|(_, timeout)| timeout);
         let (channel, request) = self.operations.to_leader(
             message,
-            Hop {
+            ForwardingHop {
                 leader,
                 origin,
                 needed,
@@ -142,12 +149,12 @@ impl ErasureService {
         Ok((ErasuresClient::new(channel), request))
     }
 
-    async fn answer_of<T>(
+    async fn await_response<T>(
         &self,
         leader: &Leader,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        match self.operations.forwarder.answer(leader, call).await {
+        match self.operations.forwarder.await_response(leader, call).await {
             Err(status) if status.code() == Code::Unimplemented => {
                 Err(preconditions::feature_unavailable(Holdback::OldNode(leader.node)))
             }
@@ -160,15 +167,15 @@ impl ErasureService {
             .core
             .confirmed_commit_index()
             .await
-            .ok_or_else(|| refusal::no_leader(None))
+            .ok_or_else(|| rejection::no_leader(None))
     }
 
     async fn erase_as_leader(
         &self,
         mut request: v1::EraseRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<v1::EraseResponse, Status> {
-        let slot = self.asking.acquire().await;
+        let slot = self.replicator_calls.acquire().await;
         let commit = self.commit_index().await?.0;
         if request.through == 0 && request.dry_run {
             request.through = commit;
@@ -178,7 +185,7 @@ impl ErasureService {
             )));
         }
         let mut erasure = ErasureSelection::from_request(&request).map_err(|why| invalid(why.to_string()))?;
-        preconditions::of_cluster(&*self.operations.core.status().await)?;
+        preconditions::check_cluster(&*self.operations.core.status().await)?;
         let is_dry_run = request.dry_run;
         let question = v1::HistoryQuestion {
             wanted: Some(Wanted::ErasureRange(request)),
@@ -198,7 +205,11 @@ impl ErasureService {
     }
 
     /// Returns once this node's replicator masks the operations, because it also serves the consumers.
-    async fn append(&self, erasure: &ErasureSelection, origin: &Origin) -> Result<OperationIndex, Status> {
+    async fn append(
+        &self,
+        erasure: &ErasureSelection,
+        origin: &RequestOrigin,
+    ) -> Result<OperationIndex, Status> {
         let (envelope, data) = erasure.encode();
         let selection = raftlog_text::escape_unicode_controls(&String::from_utf8_lossy(&data)).into_owned();
         let operations = Operations::new(&[(envelope, data)]).map_err(|why| invalid(why.to_string()))?;
@@ -206,9 +217,11 @@ impl ErasureService {
         let origin = origin.clone();
         // A task of its own, so that a client cannot avoid the audit line by hanging up.
         let appending = tokio::spawn(async move {
-            let appended = service.append_own(operations, selection.len(), &origin).await;
-            let refused = appended.as_ref().err().and_then(error::reason_of);
-            if refused.is_none_or(|why| !reason::NOTHING_APPENDED.contains(&why.as_str())) {
+            let appended = service
+                .append_internal(operations, selection.len(), &origin)
+                .await;
+            let rejected = appended.as_ref().err().and_then(error::reason_of);
+            if rejected.is_none_or(|why| !reason::NOTHING_APPENDED.contains(&why.as_str())) {
                 let index = appended.as_ref().ok().map(|index| index.0);
                 audit_erasure(
                     index,
@@ -219,16 +232,16 @@ impl ErasureService {
             }
             appended
         });
-        let index = appending.await.map_err(|_| refusal::timed_out())??;
-        self.operations.executed(index).await?;
+        let index = appending.await.map_err(|_| rejection::timed_out())??;
+        self.operations.wait_until_executed(index).await?;
         Ok(index)
     }
 
-    async fn ask_members(&self, request: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Status> {
-        let _slot = self.asking.acquire().await;
+    async fn query_members(&self, request: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Status> {
+        let _slot = self.replicator_calls.acquire().await;
         let commit = self.commit_index().await?;
         let status = self.operations.core.status().await;
-        preconditions::of_level(&status)?;
+        preconditions::check_level(&status)?;
         // No member is hurried before the index is known to be that of an erasure.
         let own = v1::HistoryQuestion {
             to_index: commit.0,
@@ -248,7 +261,7 @@ impl ErasureService {
         }
         let asked = status.configuration.members().iter().filter(|_| index > 0);
         let request = v1::GetErasureRequest { index, ..request };
-        let mut members = join_all(asked.map(|member| self.ask_member(member, request))).await;
+        let mut members = join_all(asked.map(|member| self.query_member(member, request))).await;
         members.sort_by_key(|member| member.node);
         Ok(v1::GetErasureResponse {
             index,
@@ -257,7 +270,7 @@ impl ErasureService {
         })
     }
 
-    async fn ask_member(&self, member: &Member, request: v1::GetErasureRequest) -> v1::MemberErasure {
+    async fn query_member(&self, member: &Member, request: v1::GetErasureRequest) -> v1::MemberErasure {
         let question = v1::HistoryQuestion {
             wanted: Some(Wanted::Erasure(request)),
             ..Default::default()

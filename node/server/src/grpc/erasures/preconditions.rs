@@ -1,4 +1,4 @@
-//! The conditions that a cluster has to meet before it erases. Each refusal says how to get there.
+//! The conditions that a cluster has to meet before it erases. Each rejection says how to get there.
 
 use raftlog_core::Status;
 use raftlog_proto::{error, reason};
@@ -6,9 +6,9 @@ use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_replicate_log::erasure::PENDING_MAX;
 use tonic::Code;
 
-use crate::config::Config;
+use crate::config::NodeServerConfig;
 
-pub(super) fn of_node(config: &Config) -> Result<(), tonic::Status> {
+pub(super) fn check_node(config: &NodeServerConfig) -> Result<(), tonic::Status> {
     if config.allow_erasure {
         return Ok(());
     }
@@ -18,7 +18,7 @@ pub(super) fn of_node(config: &Config) -> Result<(), tonic::Status> {
     )))
 }
 
-pub(super) fn of_level(leader: &Status) -> Result<(), tonic::Status> {
+pub(super) fn check_level(leader: &Status) -> Result<(), tonic::Status> {
     if leader.feature_level >= Some(FeatureLevel::CHUNKS) {
         return Ok(());
     }
@@ -27,8 +27,8 @@ pub(super) fn of_level(leader: &Status) -> Result<(), tonic::Status> {
     ))
 }
 
-/// A member that has never answered this leader does not hold an erasure up. It carries it out when it returns.
-pub(super) fn of_cluster(leader: &Status) -> Result<(), tonic::Status> {
+/// A member that has never responded to this leader does not block an erasure. It applies the erasure when it returns.
+pub(super) fn check_cluster(leader: &Status) -> Result<(), tonic::Status> {
     let followers = || leader.progress.iter().filter(|member| member.supports.is_some());
     let replicator = &leader.replicator;
     let drops = !leader.kept.retain_all || replicator.connected && !replicator.retain_all;
@@ -54,7 +54,7 @@ pub(super) fn of_cluster(leader: &Status) -> Result<(), tonic::Status> {
              --executor none, and use consumers instead; or erase by a restore, as docs/operating/erasure.md says"
         )));
     }
-    of_level(leader)?;
+    check_level(leader)?;
     let Some(kept) = replicator
         .progress
         .history

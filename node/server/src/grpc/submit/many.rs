@@ -6,10 +6,10 @@ use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::permit::Proposals;
-use super::{Call, Permit};
-use crate::grpc::limits::Reservation;
-use crate::grpc::{operation, refusal};
+use super::permit::RequestProposals;
+use super::{AppendPermit, SubmitRpc};
+use crate::grpc::limits::MemoryReservation;
+use crate::grpc::{operation, rejection};
 use crate::handle::PLACEHOLDER_ID;
 
 /// Maximum number of operations in a message.
@@ -17,7 +17,7 @@ const OPERATIONS_MAX: usize = 1_024;
 /// Maximum bytes of operations in a message.
 const OPERATION_BYTES_MAX: usize = 4 << 20;
 
-impl Call for v1::SubmitManyRequest {
+impl SubmitRpc for v1::SubmitManyRequest {
     type Response = v1::SubmitManyResponse;
     const METHOD: &'static str = "SubmitMany";
     const WAITS_FOR_QUEUE: bool = true;
@@ -32,8 +32,8 @@ impl Call for v1::SubmitManyRequest {
 
     async fn propose(
         mut self,
-        permit: Permit<'_>,
-        reservation: Reservation,
+        permit: AppendPermit<'_>,
+        reservation: MemoryReservation,
     ) -> Result<Self::Response, Status> {
         let service = permit.service;
         let client_id = self.client_id.into();
@@ -45,7 +45,7 @@ impl Call for v1::SubmitManyRequest {
             leader_address: service.config.client_address.clone(),
             ..v1::SubmitManyResponse::default()
         };
-        let mut proposals = Proposals::with_capacity(count);
+        let mut proposals = RequestProposals::with_capacity(count);
         // The operations are copied into one buffer. Otherwise the log would keep the whole message in memory, which may be longer.
         let mut all = Bytes::from(self.operations.concat());
         let mut each = self
@@ -60,17 +60,17 @@ impl Call for v1::SubmitManyRequest {
                     true
                 }
                 Err(status) => {
-                    response.refused.push(refused_operation(sequence, &status));
+                    response.refused.push(rejected_operation(sequence, &status));
                     false
                 }
             }
         });
         drop(each);
-        let answers = permit.submit::<Self>(proposals, reservation).await?;
+        let responses = permit.submit::<Self>(proposals, reservation).await?;
         for (sequence, answer) in self
             .sequences
             .into_iter()
-            .zip(answers.map_err(refusal::proposal)?)
+            .zip(responses.map_err(rejection::proposal)?)
         {
             match answer {
                 Ok(committed) => {
@@ -81,10 +81,10 @@ impl Call for v1::SubmitManyRequest {
                     }
                     response.term = committed.term.0;
                 }
-                Err(refused) => {
-                    let status = permit.refused(refused);
-                    service.metrics.refused(&status);
-                    response.refused.push(refused_operation(sequence, &status));
+                Err(rejected) => {
+                    let status = permit.rejected(rejected);
+                    service.metrics.rejected(&status);
+                    response.refused.push(rejected_operation(sequence, &status));
                 }
             }
         }
@@ -128,7 +128,7 @@ fn check(request: &v1::SubmitManyRequest) -> Result<(usize, usize), Status> {
     Err(operation::invalid(why))
 }
 
-fn refused_operation(sequence: u64, status: &Status) -> v1::RefusedOperation {
+fn rejected_operation(sequence: u64, status: &Status) -> v1::RefusedOperation {
     v1::RefusedOperation {
         sequence,
         code: status.code().into(),

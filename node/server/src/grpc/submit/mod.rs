@@ -1,8 +1,8 @@
 //! The common path of all calls that append to the log.
 //!
-//! A call is an adapter: it translates its message into [`Proposal`](raftlog_core::Proposal)s, and their answers back. Everything else
+//! A call is an adapter: it translates its message into [`Proposal`](raftlog_core::Proposal)s, and their responses back. Everything else
 //! is here. [`OperationsService::submit`] applies the limits and the client's prefixes, and forwards the call unless this node leads.
-//! So a leader that knows no prefixes gets nothing outside them. On the leader, the adapter gets a [`Permit`], which checks the owner of
+//! So a leader that knows no prefixes gets nothing outside them. On the leader, the adapter gets a [`AppendPermit`], which checks the owner of
 //! the session, and is the only way to the core.
 //!
 //! `single`, `many` and `append` are the adapters of the calls with one message; the HTTP API makes such calls too. A `stream` takes
@@ -26,38 +26,38 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::deadline::until;
-use crate::grpc::forward::{Hop, Needed};
-use crate::grpc::limits::Reservation;
-use crate::grpc::operations::{OperationsService, Route};
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
-pub(crate) use permit::Permit;
+use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
+use crate::grpc::limits::MemoryReservation;
+use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
+pub(crate) use permit::AppendPermit;
 
-/// The submissions that were taken out of a call, each with its position and its refusal.
-pub(crate) type Refused = Vec<(usize, Status)>;
+/// The submissions that were taken out of a call, each with its position and its rejection.
+pub(crate) type RejectedSubmissions = Vec<(usize, Status)>;
 
 /// The message of a call that appends to the log.
-pub(crate) trait Call: Sized {
+pub(crate) trait SubmitRpc: Sized {
     type Response;
     /// The name of the method in log lines.
     const METHOD: &'static str;
-    /// Whether the call is refused below feature level 3.
+    /// Whether the call is rejected below feature level 3.
     const NEEDS_ATTRIBUTES: bool = false;
-    /// Whether the call waits while the queue of the core is full, instead of being refused.
+    /// Whether the call waits while the queue of the core is full, instead of being rejected.
     const WAITS_FOR_QUEUE: bool = false;
 
     /// Checks the message as a whole. Returns the number and the bytes of its submissions, for the limit on requests in progress.
     fn check(&mut self) -> Result<(usize, usize), Status>;
 
-    /// Takes out what a client that is limited to prefixes may not submit. By default, that is everything.
-    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<Refused, Status> {
+    /// Removes the submissions that a client which is limited to prefixes may not make. By default, that is all of them.
+    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<RejectedSubmissions, Status> {
         Err(limits.reject(Permission::Submit))
     }
 
-    /// Adds the outcomes of what [`Call::restrict`] has taken out.
-    fn add_refused(_: &mut Self::Response, _: Refused) {}
+    /// Adds the outcomes of the submissions that [`SubmitRpc::restrict`] has removed.
+    fn add_refused(_: &mut Self::Response, _: RejectedSubmissions) {}
 
-    /// The feature level below which all its submissions are refused, if that is not the first. A follower checks this level too,
+    /// The feature level below which all its submissions are rejected, if that is not the first. A follower checks this level too,
     /// because a leader of an earlier version would give another reason.
     fn level(&self) -> Option<FeatureLevel> {
         None
@@ -67,17 +67,21 @@ pub(crate) trait Call: Sized {
     fn client_id(&self) -> &str;
 
     /// The facts about the client that the leader needs if the call is forwarded.
-    fn needed(&self) -> Needed {
-        Needed::to_submit(self.client_id())
+    fn auth_requirement(&self) -> ForwardedAuthRequirement {
+        ForwardedAuthRequirement::to_submit(self.client_id())
     }
 
     /// The error for a call whose deadline has passed.
     fn timed_out() -> Status {
-        refusal::timed_out()
+        rejection::timed_out()
     }
 
-    /// Passes its proposals to [`Permit::submit`], and makes the response from the answers.
-    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status>;
+    /// Passes the call's proposals to [`AppendPermit::submit`], and builds the response from their results.
+    async fn propose(
+        self,
+        permit: AppendPermit<'_>,
+        reservation: MemoryReservation,
+    ) -> Result<Self::Response, Status>;
 
     /// Makes the same call to the leader.
     async fn forward(
@@ -88,83 +92,91 @@ pub(crate) trait Call: Sized {
 
 impl OperationsService {
     /// Serves a gRPC call, without the allocation of the service's future.
-    pub(crate) async fn unary<C: Call>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
+    pub(crate) async fn unary<C: SubmitRpc>(
+        &self,
+        request: Request<C>,
+    ) -> Result<Response<C::Response>, Status> {
         self.log(C::METHOD);
         let origin = self.origin(&request)?;
-        self.answer(self.submit(request.into_inner(), &origin).await)
+        self.respond(self.submit(request.into_inner(), &origin).await)
     }
 
     /// Appends what a call submits, or forwards it to the leader.
-    pub(crate) async fn submit<C: Call>(&self, mut call: C, origin: &Origin) -> Result<C::Response, Status> {
+    pub(crate) async fn submit<C: SubmitRpc>(
+        &self,
+        mut call: C,
+        origin: &RequestOrigin,
+    ) -> Result<C::Response, Status> {
         let (count, bytes) = call.check()?;
         let reservation = self
             .limits
             .try_reserve(count, bytes)
-            .ok_or_else(refusal::backpressure)?;
-        let refused = match &origin.limits {
+            .ok_or_else(rejection::backpressure)?;
+        let rejected = match &origin.limits {
             Some(limits) => call.restrict(limits)?,
-            None => Refused::new(),
+            None => RejectedSubmissions::new(),
         };
         let route = self.route(origin.is_forwarded)?;
         // The rare cases are boxed, because their futures are many times larger than the rest of the call.
         if let Some(level) = call.level()
             && self.core.published().feature_level < Some(level)
         {
-            let asking = Box::pin(self.why_below(level, &route));
-            if let Some(missing) = until(origin.answer_until(), asking)
+            let asking = Box::pin(self.missing_level(level, &route));
+            if let Some(missing) = until(origin.response_deadline(), asking)
                 .await
                 .ok_or_else(C::timed_out)??
             {
-                return Err(refusal::feature_unavailable(level, missing.why));
+                return Err(rejection::feature_unavailable(level, missing.why));
             }
         }
         let mut response = match route {
-            Route::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await?,
-            Route::ThisNode => {
-                let permit = Permit::new(self, origin, call.client_id())?;
+            RequestRoute::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await?,
+            RequestRoute::ThisNode => {
+                let permit = AppendPermit::new(self, origin, call.client_id())?;
                 call.propose(permit, reservation).await?
             }
         };
-        C::add_refused(&mut response, refused);
+        C::add_refused(&mut response, rejected);
         Ok(response)
     }
 
     /// On the leader, appends operations with a reserved subject, which the node has made of a client's request of that many bytes.
-    pub(crate) async fn append_own(
+    pub(crate) async fn append_internal(
         &self,
         operations: Operations,
         bytes: usize,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<OperationIndex, Status> {
         let reservation = self
             .limits
             .try_reserve(1, bytes)
-            .ok_or_else(refusal::backpressure)?;
-        let permit = Permit::new(self, origin, "")?;
+            .ok_or_else(rejection::backpressure)?;
+        let permit = AppendPermit::new(self, origin, "")?;
         let proposal = Proposal {
             operations: Some(operations),
             ..Proposal::default()
         };
-        let answers = permit
+        let responses = permit
             .submit::<AppendRequest>([proposal].into(), reservation)
             .await?;
-        let answer = answers.and_then(|mut answers| answers.pop().expect("each proposal has an answer"));
+        let answer =
+            responses.and_then(|mut responses| responses.pop().expect("each proposal has an answer"));
         answer
             .map(|committed| committed.operation_index)
-            .map_err(|refused| permit.refused(refused))
+            .map_err(|rejected| permit.rejected(rejected))
     }
 
-    async fn forward<C: Call>(
+    async fn forward<C: SubmitRpc>(
         &self,
         call: C,
         leader: &Leader,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<C::Response, Status> {
-        let needed = call.needed();
+        let needed = call.auth_requirement();
         let timeout = origin.time.map(|(_, timeout)| timeout);
         let (channel, request) = self.to_leader(
             call,
-            Hop {
+            ForwardingHop {
                 leader,
                 origin,
                 needed,
@@ -174,13 +186,13 @@ impl OperationsService {
         let client = OperationsClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let answer = self.forwarder.answer(leader, C::forward(request, client));
-        match until(origin.answer_until(), answer)
+        let answer = self.forwarder.await_response(leader, C::forward(request, client));
+        match until(origin.response_deadline(), answer)
             .await
             .ok_or_else(C::timed_out)?
         {
             Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => Err(
-                refusal::feature_unavailable(FeatureLevel::ATTRIBUTES, Holdback::OldNode(leader.node)),
+                rejection::feature_unavailable(FeatureLevel::ATTRIBUTES, Holdback::OldNode(leader.node)),
             ),
             answer => answer.map(Response::into_inner),
         }

@@ -1,5 +1,5 @@
-//! A client's permit to append. The guard of the port has checked that the client may submit at all, and [`Call::restrict`] its subjects.
-//! All proposals pass [`Permit::stamp`] on their way to the core.
+//! A client's permit to append. The guard of the port has checked that the client may submit at all, and [`SubmitRpc::restrict`] its subjects.
+//! All proposals pass [`AppendPermit::stamp`] on their way to the core.
 //!
 //! While access rules are in force, a session belongs to the identity of its client.
 
@@ -12,31 +12,31 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::Call;
+use super::SubmitRpc;
 use crate::grpc::deadline::until;
-use crate::grpc::limits::Reservation;
+use crate::grpc::limits::MemoryReservation;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::origin::Origin;
-use crate::grpc::refusal;
-use crate::handle::{Answers, Command, Recipient, Submit};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::rejection;
+use crate::handle::{NodeCoreCommand, ProposalResultSender, ProposalResults, SubmitCommand};
 
 /// The proposals of a request.
-pub(super) type Proposals = SmallVec<[Proposal; 1]>;
+pub(super) type RequestProposals = SmallVec<[Proposal; 1]>;
 
 /// Lets a client append at this node, in one session or in none.
-pub(crate) struct Permit<'a> {
+pub(crate) struct AppendPermit<'a> {
     pub(super) service: &'a OperationsService,
-    pub(super) origin: &'a Origin,
+    pub(super) origin: &'a RequestOrigin,
     /// The session's ID joined with the client that uses it, which the core compares with the session's owner. It is `None` without a
     /// session, and for a client that may use every session.
     claim: Option<Arc<str>>,
 }
 
-impl<'a> Permit<'a> {
+impl<'a> AppendPermit<'a> {
     /// `client_id` is the ID of the session, or empty for none. Fails if this node already knows that the session is another client's.
     pub(super) fn new(
         service: &'a OperationsService,
-        origin: &'a Origin,
+        origin: &'a RequestOrigin,
         client_id: &str,
     ) -> Result<Self, Status> {
         let mut permit = Self {
@@ -48,51 +48,51 @@ impl<'a> Permit<'a> {
             && let Some(owner) = permit.owner()
         {
             if service.guard.session_owners().is_foreign(client_id, &owner) {
-                return Err(permit.refused(Refusal::ForeignSession));
+                return Err(permit.rejected(Refusal::ForeignSession));
             }
             permit.claim = Some(owner::claim(client_id, &owner));
         }
         Ok(permit)
     }
 
-    /// Passes proposals to the core, and waits for the answers. The outer error means that the deadline of the call has passed. The inner
-    /// error is a refusal that applies to all proposals.
-    pub(super) async fn submit<C: Call>(
+    /// Passes proposals to the core, and waits for the responses. The outer error means that the deadline of the call has passed. The inner
+    /// error is a rejection that applies to all proposals.
+    pub(super) async fn submit<C: SubmitRpc>(
         &self,
-        proposals: Proposals,
-        reservation: Reservation,
-    ) -> Result<Result<Answers, Refusal>, Status> {
+        proposals: RequestProposals,
+        reservation: MemoryReservation,
+    ) -> Result<Result<ProposalResults, Refusal>, Status> {
         if proposals.is_empty() {
-            return Ok(Ok(Answers::new()));
+            return Ok(Ok(ProposalResults::new()));
         }
-        let (sender, answers) = oneshot::channel();
+        let (sender, responses) = oneshot::channel();
         let request = Request {
             proposals,
             stream: None,
             needs_attributes: C::NEEDS_ATTRIBUTES,
         };
         let core = &self.service.core;
-        let deadline = self.origin.answer_until();
-        let submit = self.stamp(request, reservation, Recipient::Call(sender));
+        let deadline = self.origin.response_deadline();
+        let submit = self.stamp(request, reservation, ProposalResultSender::Call(sender));
         if C::WAITS_FOR_QUEUE {
             // Boxed, so that the futures of the other calls stay small.
-            let queued = Box::pin(until(deadline, core.command(Command::Submit(submit)))).await;
+            let queued = Box::pin(until(deadline, core.command(NodeCoreCommand::Submit(submit)))).await;
             queued.ok_or_else(C::timed_out)?;
-        } else if let Err(refusal) = core.try_submit(submit) {
-            return Ok(Err(refusal));
+        } else if let Err(rejection) = core.try_submit(submit) {
+            return Ok(Err(rejection));
         }
-        let answers = until(deadline, answers).await.ok_or_else(C::timed_out)?;
+        let responses = until(deadline, responses).await.ok_or_else(C::timed_out)?;
         // The outcome of a proposal in progress is unknown once the core has ended.
-        Ok(answers.map_err(|_| Refusal::LeadershipLost))
+        Ok(responses.map_err(|_| Refusal::LeadershipLost))
     }
 
     /// Passes the next proposals of a stream, with that many bytes, to the core, as soon as the limit for all streams allows.
     pub(super) async fn submit_in_stream(
         &self,
         stream: StreamId,
-        proposals: Proposals,
+        proposals: RequestProposals,
         bytes: usize,
-        recipient: Recipient,
+        recipient: ProposalResultSender,
     ) {
         let reservation = self
             .service
@@ -105,11 +105,16 @@ impl<'a> Permit<'a> {
             needs_attributes: false,
         };
         let submit = self.stamp(request, reservation, recipient);
-        self.service.core.command(Command::Submit(submit)).await;
+        self.service.core.command(NodeCoreCommand::Submit(submit)).await;
     }
 
     /// Marks the proposals with their client. The core compares it with the owner of the session.
-    fn stamp(&self, mut request: Request, reservation: Reservation, recipient: Recipient) -> Submit {
+    fn stamp(
+        &self,
+        mut request: Request,
+        reservation: MemoryReservation,
+        recipient: ProposalResultSender,
+    ) -> SubmitCommand {
         for proposal in &mut request.proposals {
             proposal.submitter = self.origin.submitter.clone();
             if let (Some(claim), Some(stamp)) = (&self.claim, &mut proposal.session) {
@@ -117,7 +122,7 @@ impl<'a> Permit<'a> {
             }
         }
         let trace = raftlog_trace::is_on().then(TraceContext::current).flatten();
-        Submit {
+        SubmitCommand {
             request,
             reservation,
             recipient,
@@ -137,21 +142,21 @@ impl<'a> Permit<'a> {
         identity.filter(|_| self.service.guard.has_rules())?.as_owner()
     }
 
-    /// The error for a refused operation. The use of another client's session gets an audit line.
-    pub(super) fn refused(&self, refused: Refusal) -> Status {
+    /// The error for a rejected operation. The use of another client's session gets an audit line.
+    pub(super) fn rejected(&self, rejected: Refusal) -> Status {
         let Self { service, origin, .. } = self;
-        if refused == Refusal::LogFull {
+        if rejected == Refusal::LogFull {
             let replicator = &service.core.published().replicator;
-            let failure = refusal::execution_failure(&service.config.replicator_name, replicator);
+            let failure = rejection::execution_failure(&service.config.replicator_name, replicator);
             // The error of an executor may quote the operation of another client.
             let is_hidden = service.guard.hides_operations_from(origin.identity.as_ref());
-            return refusal::log_full(failure.as_deref().filter(|_| !is_hidden));
+            return rejection::log_full(failure.as_deref().filter(|_| !is_hidden));
         }
         let intruder = origin
             .identity
             .as_ref()
-            .filter(|_| refused == Refusal::ForeignSession);
-        let status = refusal::proposal(refused);
+            .filter(|_| rejected == Refusal::ForeignSession);
+        let status = rejection::proposal(rejected);
         if let Some(identity) = intruder {
             service
                 .guard

@@ -6,14 +6,14 @@ use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{Call, Permit, Refused};
-use crate::grpc::forward::Needed;
-use crate::grpc::limits::Reservation;
-use crate::grpc::{operation, refusal};
-use crate::handle::{Answers, PLACEHOLDER_ID};
-use crate::replicator::results::Outcome;
+use super::{AppendPermit, RejectedSubmissions, SubmitRpc};
+use crate::grpc::forward::ForwardedAuthRequirement;
+use crate::grpc::limits::MemoryReservation;
+use crate::grpc::{operation, rejection};
+use crate::handle::{PLACEHOLDER_ID, ProposalResults};
+use crate::replicator::results::OperationExecutionOutcome;
 
-impl Call for v1::SubmitClientRequestRequest {
+impl SubmitRpc for v1::SubmitClientRequestRequest {
     type Response = v1::SubmitClientRequestResponse;
     const METHOD: &'static str = "SubmitClientRequest";
 
@@ -28,28 +28,33 @@ impl Call for v1::SubmitClientRequestRequest {
         &self.client_id
     }
 
-    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
+    async fn propose(
+        self,
+        permit: AppendPermit<'_>,
+        reservation: MemoryReservation,
+    ) -> Result<Self::Response, Status> {
         let service = permit.service;
         let origin = permit.origin;
         let data = self.operation.clone();
         let client_id = self.client_id.as_str().into();
         let operation = operation::checked(data, &client_id, self.sequence, self.acknowledged_through)?;
-        let answers = permit.submit::<Self>([Proposal::plain(PLACEHOLDER_ID, operation)].into(), reservation);
-        let committed = match answers.await?.and_then(only) {
+        let responses =
+            permit.submit::<Self>([Proposal::plain(PLACEHOLDER_ID, operation)].into(), reservation);
+        let committed = match responses.await?.and_then(single_result) {
             Ok(committed) => committed,
             Err(Refusal::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
-                // The reservation has ended with the core's answer.
+                // The reservation has ended with the core's response.
                 let reservation = service.limits.try_reserve(1, self.operation.len());
-                let _reservation = reservation.ok_or_else(refusal::backpressure)?;
+                let _reservation = reservation.ok_or_else(rejection::backpressure)?;
                 return Box::pin(service.forward(self, &leader, origin)).await;
             }
-            Err(refused) => return Err(permit.refused(refused)),
+            Err(rejected) => return Err(permit.rejected(rejected)),
         };
-        let Outcome { result, skipped, .. } = match self.wait_for() {
-            v1::WaitFor::Committed => Outcome::default(),
+        let OperationExecutionOutcome { result, skipped, .. } = match self.wait_for() {
+            v1::WaitFor::Committed => OperationExecutionOutcome::default(),
             v1::WaitFor::Executed => {
                 service
-                    .result(committed.operation_index, origin.execute_until())
+                    .result(committed.operation_index, origin.execution_deadline())
                     .await?
             }
         };
@@ -73,7 +78,7 @@ impl Call for v1::SubmitClientRequestRequest {
     }
 }
 
-impl Call for v1::OpenSessionRequest {
+impl SubmitRpc for v1::OpenSessionRequest {
     type Response = v1::OpenSessionResponse;
     const METHOD: &'static str = "OpenSession";
 
@@ -81,21 +86,25 @@ impl Call for v1::OpenSessionRequest {
         Ok((0, 0))
     }
 
-    fn restrict(&mut self, _: &PrefixAccessLimits) -> Result<Refused, Status> {
-        Ok(Refused::new())
+    fn restrict(&mut self, _: &PrefixAccessLimits) -> Result<RejectedSubmissions, Status> {
+        Ok(RejectedSubmissions::new())
     }
 
     fn client_id(&self) -> &'static str {
         ""
     }
 
-    fn needed(&self) -> Needed {
-        Needed::Identity
+    fn auth_requirement(&self) -> ForwardedAuthRequirement {
+        ForwardedAuthRequirement::Identity
     }
 
-    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
-        let answers = permit.submit::<Self>([Proposal::open_session(PLACEHOLDER_ID)].into(), reservation);
-        match answers.await?.and_then(only) {
+    async fn propose(
+        self,
+        permit: AppendPermit<'_>,
+        reservation: MemoryReservation,
+    ) -> Result<Self::Response, Status> {
+        let responses = permit.submit::<Self>([Proposal::open_session(PLACEHOLDER_ID)].into(), reservation);
+        match responses.await?.and_then(single_result) {
             Ok(opened) => {
                 let client_id = opened.session_id();
                 permit.reserve_session(&client_id);
@@ -104,7 +113,7 @@ impl Call for v1::OpenSessionRequest {
             Err(Refusal::NotLeader { leader: Some(leader) }) if !permit.origin.is_forwarded => {
                 permit.service.forward(self, &leader, permit.origin).await
             }
-            Err(refused) => Err(refusal::proposal(refused)),
+            Err(rejected) => Err(rejection::proposal(rejected)),
         }
     }
 
@@ -116,6 +125,6 @@ impl Call for v1::OpenSessionRequest {
     }
 }
 
-fn only(mut answers: Answers) -> Result<Committed, Refusal> {
-    answers.pop().expect("each proposal has an answer")
+fn single_result(mut responses: ProposalResults) -> Result<Committed, Refusal> {
+    responses.pop().expect("each proposal has an answer")
 }

@@ -22,7 +22,7 @@ const MAP_BYTES: usize = 544;
 /// The parts of a request count as at most half of the limit on requests in progress, so that a busy node still admits the largest.
 const PARTS_BYTES_MAX: usize = 32 << 20;
 /// Subjects with this beginning are for operations that the cluster appends itself. Clients may read them, and name them in conditions.
-const RESERVED: char = '$';
+const RESERVED_SUBJECT_PREFIX: char = '$';
 
 /// Checks a request as a whole, and returns the bytes that it counts towards the limit on requests in progress.
 pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
@@ -65,7 +65,7 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
 
 /// The client and the session of a request. It checks the request's submissions one by one, and turns them into proposals.
 #[derive(Default)]
-pub(crate) struct Sender<'a> {
+pub(crate) struct SubmissionValidator<'a> {
     /// The ID of the session, and the sequence through which it is acknowledged.
     session: Option<(Arc<str>, u64)>,
     identity: Option<&'a CallerIdentity>,
@@ -75,8 +75,8 @@ pub(crate) struct Sender<'a> {
     parts: Vec<(Envelope, Bytes)>,
 }
 
-impl<'a> Sender<'a> {
-    /// The sender of a request that has passed [`request`].
+impl<'a> SubmissionValidator<'a> {
+    /// The validator for a request that has passed [`request`].
     pub(crate) fn new(request: &v1::AppendRequest, identity: Option<&'a CallerIdentity>) -> Self {
         let id = Some(&request.client_id).filter(|id| !id.is_empty());
         Self {
@@ -88,7 +88,7 @@ impl<'a> Sender<'a> {
 
     /// The proposal for the core, without its ID and submitter.
     pub(crate) fn checked(&mut self, submission: v1::AppendSubmission) -> Result<Proposal, Status> {
-        self.check_repetition(&submission)?;
+        self.check_idempotency(&submission)?;
         let conditions = conditions(submission.conditions)?;
         let operations = self.operations(submission.operations)?;
         let key = Some(&submission.idempotency_key)
@@ -116,9 +116,9 @@ impl<'a> Sender<'a> {
         })
     }
 
-    /// Checks the idempotency key and the sequence. It refuses one that would be ignored, because the client would believe that a retry is
+    /// Checks the idempotency key and the sequence. It rejects one that would be ignored, because the client would believe that a retry is
     /// safe.
-    fn check_repetition(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
+    fn check_idempotency(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
         let key_bytes = submission.idempotency_key.len();
         let why = if self.session.is_some() && key_bytes > 0 {
             "the submission has an idempotency key, and the request has a client_id: give only one of them"
@@ -149,14 +149,14 @@ impl<'a> Sender<'a> {
             if operation.data.is_empty() {
                 return Err(fault(&InvalidOperations::Empty));
             }
-            if operation.subject.starts_with(RESERVED) {
+            if operation.subject.starts_with(RESERVED_SUBJECT_PREFIX) {
                 return Err(fault(&format_args!(
-                    "subjects that begin with '{RESERVED}' are reserved"
+                    "subjects that begin with '{RESERVED_SUBJECT_PREFIX}' are reserved"
                 )));
             }
             let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
             let envelope = Envelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
-            // Only a plain operation keeps its own buffer in the log. `Operations::new` copies all others into their encoding.
+            // Only a plain operation keeps its own buffer in the log. `SubmissionOperations::new` copies all others into their encoding.
             let is_plain = count == 1 && envelope.is_empty();
             let data = if is_plain {
                 unshared(&operation.data)

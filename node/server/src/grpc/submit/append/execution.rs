@@ -10,8 +10,8 @@ use tonic::Status;
 use super::fail;
 use crate::grpc::operation::invalid;
 use crate::grpc::operations::OperationsService;
-use crate::grpc::refusal;
-use crate::replicator::results::Outcome;
+use crate::grpc::rejection;
+use crate::replicator::results::OperationExecutionOutcome;
 
 /// A request waits for about this many results at a time, so that it leaves slots for other clients.
 const AWAITED_MAX: usize = 4_096;
@@ -22,10 +22,10 @@ const EMPTY_BYTES: usize = 6;
 /// A result adds at most this many bytes for its tag and lengths.
 const FRAMING_BYTES: usize = 6;
 
-/// The operations of a submission, each with what [`Results::wait_for`](crate::replicator::results::Results::wait_for) has returned.
-type Awaited = Vec<(OperationIndex, Option<Receiver<Outcome>>)>;
+/// The operations of a submission, each with what [`ExecutionResultWaiters::wait_for`](crate::replicator::results::ExecutionResultWaiters::wait_for) has returned.
+type PendingExecutionResults = Vec<(OperationIndex, Option<Receiver<OperationExecutionOutcome>>)>;
 
-/// The bytes that remain for results in the response to this many operations. Refuses a request whose response cannot fit.
+/// The bytes that remain for results in the response to this many operations. Rejects a request whose response cannot fit.
 pub(super) fn space_for_results(operations: usize) -> Result<usize, Status> {
     RESULT_BYTES_MAX.checked_sub(operations * EMPTY_BYTES).ok_or_else(|| {
         let max = RESULT_BYTES_MAX / EMPTY_BYTES;
@@ -36,7 +36,7 @@ pub(super) fn space_for_results(operations: usize) -> Result<usize, Status> {
 }
 
 /// Returns the result if it fits into `space`, and subtracts its size from that.
-fn fitting(result: Bytes, space: &mut usize) -> Option<Bytes> {
+fn take_if_fits(result: Bytes, space: &mut usize) -> Option<Bytes> {
     if !result.is_empty() {
         *space = space.checked_sub(result.len() + FRAMING_BYTES)?;
     }
@@ -63,7 +63,7 @@ impl OperationsService {
             let mut operations = 0;
             while let Some((outcome, &count)) = committed.next_if(|_| operations < AWAITED_MAX) {
                 operations += count;
-                batch.push((self.ask_for_results(outcome, count), outcome));
+                batch.push((self.request_results(outcome, count), outcome));
             }
             for (awaited, outcome) in batch {
                 if let Err(status) = self.take_results(outcome, awaited, &mut space, deadline).await {
@@ -73,7 +73,7 @@ impl OperationsService {
         }
     }
 
-    fn ask_for_results(&self, outcome: &v1::SubmissionOutcome, count: usize) -> Awaited {
+    fn request_results(&self, outcome: &v1::SubmissionOutcome, count: usize) -> PendingExecutionResults {
         // If the submission is a repeat that was not compared with its original, the original may have fewer operations. Then the log may
         // end before `count` operations, and the request must not wait for indexes beyond the commit index.
         let last = if outcome.not_compared {
@@ -92,22 +92,26 @@ impl OperationsService {
     async fn take_results(
         &self,
         outcome: &mut v1::SubmissionOutcome,
-        awaited: Awaited,
+        awaited: PendingExecutionResults,
         space: &mut usize,
         deadline: Option<Instant>,
     ) -> Result<(), Status> {
         let mut results = Vec::with_capacity(awaited.len());
         let mut first_not_executed = None;
         for (index, result) in awaited {
-            let executed = self.awaited(index, result, deadline).await?;
+            let executed = self.await_result(index, result, deadline).await?;
             // Without the comparison, only the first operation is known to be this client's. The results of the others stay hidden.
             let is_own = !outcome.not_compared || results.is_empty();
-            let Outcome {
+            let OperationExecutionOutcome {
                 result,
                 skipped,
                 not_executed,
-            } = if is_own { executed } else { Outcome::default() };
-            let result = result.and_then(|result| fitting(result, space));
+            } = if is_own {
+                executed
+            } else {
+                OperationExecutionOutcome::default()
+            };
+            let result = result.and_then(|result| take_if_fits(result, space));
             if let Some(cause) = not_executed {
                 first_not_executed.get_or_insert((index, cause));
             }
@@ -118,7 +122,9 @@ impl OperationsService {
             });
         }
         outcome.results = results;
-        first_not_executed.map_or(Ok(()), |(index, cause)| Err(refusal::not_executed(index, cause)))
+        first_not_executed.map_or(Ok(()), |(index, cause)| {
+            Err(rejection::not_executed(index, cause))
+        })
     }
 }
 
@@ -134,7 +140,7 @@ mod tests {
             let mut space = space_for_results(operations).unwrap();
             let data = Bytes::from(vec![7; bytes]);
             let results = (0..operations).map(|_| {
-                let result = fitting(data.clone(), &mut space);
+                let result = take_if_fits(data.clone(), &mut space);
                 v1::ExecutionResult {
                     result_available: result.is_some(),
                     result: result.unwrap_or_default(),

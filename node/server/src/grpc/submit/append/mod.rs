@@ -16,14 +16,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
-use super::permit::Proposals;
-use super::{Call, Permit, Refused};
-use crate::grpc::forward::Needed;
-use crate::grpc::limits::Reservation;
-use crate::handle::Answers;
-use checks::Sender;
+use super::permit::RequestProposals;
+use super::{AppendPermit, RejectedSubmissions, SubmitRpc};
+use crate::grpc::forward::ForwardedAuthRequirement;
+use crate::grpc::limits::MemoryReservation;
+use crate::handle::ProposalResults;
+use checks::SubmissionValidator;
 
-impl Call for v1::AppendRequest {
+impl SubmitRpc for v1::AppendRequest {
     type Response = v1::AppendResponse;
     const METHOD: &'static str = "Append";
     const NEEDS_ATTRIBUTES: bool = true;
@@ -32,16 +32,16 @@ impl Call for v1::AppendRequest {
         Ok((self.submissions.len(), checks::request(self)?))
     }
 
-    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<Refused, Status> {
-        let refused = limits.check_append(self)?;
-        for (at, _) in refused.iter().rev() {
+    fn restrict(&mut self, limits: &PrefixAccessLimits) -> Result<RejectedSubmissions, Status> {
+        let rejected = limits.check_append(self)?;
+        for (at, _) in rejected.iter().rev() {
             self.submissions.remove(*at);
         }
-        Ok(refused)
+        Ok(rejected)
     }
 
-    fn add_refused(response: &mut Self::Response, refused: Refused) {
-        for (at, status) in refused {
+    fn add_refused(response: &mut Self::Response, rejected: RejectedSubmissions) {
+        for (at, status) in rejected {
             let mut outcome = v1::SubmissionOutcome::default();
             fail(&mut outcome, &status);
             // The response may come from another node, so its number of outcomes is not trusted.
@@ -65,8 +65,8 @@ impl Call for v1::AppendRequest {
         &self.client_id
     }
 
-    fn needed(&self) -> Needed {
-        Needed::Submitter
+    fn auth_requirement(&self) -> ForwardedAuthRequirement {
+        ForwardedAuthRequirement::Submitter
     }
 
     fn timed_out() -> Status {
@@ -75,14 +75,18 @@ impl Call for v1::AppendRequest {
         error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message)
     }
 
-    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
+    async fn propose(
+        self,
+        permit: AppendPermit<'_>,
+        reservation: MemoryReservation,
+    ) -> Result<Self::Response, Status> {
         let service = permit.service;
         let origin = permit.origin;
         let counts: Option<Vec<usize>> = (self.wait_for() == v1::WaitFor::Executed)
             .then(|| self.submissions.iter().map(|it| it.operations.len()).collect());
-        let mut sender = Sender::new(&self, origin.identity.as_ref());
+        let mut sender = SubmissionValidator::new(&self, origin.identity.as_ref());
         let mut outcomes = vec![v1::SubmissionOutcome::default(); self.submissions.len()];
-        let mut proposals = Proposals::with_capacity(outcomes.len());
+        let mut proposals = RequestProposals::with_capacity(outcomes.len());
         for (submission, outcome) in self.submissions.into_iter().zip(&mut outcomes) {
             match sender.checked(submission) {
                 Ok(proposal) => {
@@ -92,16 +96,16 @@ impl Call for v1::AppendRequest {
                 Err(status) => fail(outcome, &status),
             }
         }
-        // The sender refers to the buffer of the message, which should not stay in memory while the request waits.
+        // The validator refers to the buffer of the message, which should not stay in memory while the request waits.
         drop(sender);
-        let answers = permit.submit::<Self>(proposals, reservation).await?;
-        let answers = answers
-            .and_then(unless_all_refused)
-            .map_err(|refused| permit.refused(refused))?;
+        let responses = permit.submit::<Self>(proposals, reservation).await?;
+        let responses = responses
+            .and_then(unless_all_rejected)
+            .map_err(|rejected| permit.rejected(rejected))?;
         let open = outcomes
             .iter_mut()
             .filter(|outcome| outcome.error_reason.is_empty());
-        for (outcome, answer) in open.zip(answers) {
+        for (outcome, answer) in open.zip(responses) {
             match answer {
                 Ok(committed) => {
                     outcome.first_index = committed.operation_index.0;
@@ -109,11 +113,11 @@ impl Call for v1::AppendRequest {
                     outcome.term = committed.term.0;
                     outcome.not_compared = committed.not_compared;
                 }
-                Err(refused) => fail(outcome, &permit.refused(refused)),
+                Err(rejected) => fail(outcome, &permit.rejected(rejected)),
             }
         }
         if let Some(counts) = counts {
-            Box::pin(service.add_results(&mut outcomes, &counts, origin.execute_until())).await;
+            Box::pin(service.add_results(&mut outcomes, &counts, origin.execution_deadline())).await;
         }
         service.metrics.observe_outcomes(&outcomes);
         Ok(v1::AppendResponse {
@@ -131,16 +135,16 @@ impl Call for v1::AppendRequest {
     }
 }
 
-/// Fails if the core has refused the request as a whole.
-fn unless_all_refused(results: Answers) -> Result<Answers, Refusal> {
+/// Fails if the core has rejected the request as a whole.
+fn unless_all_rejected(results: ProposalResults) -> Result<ProposalResults, Refusal> {
     match results.first() {
         Some(
             first @ Err(
-                refused @ (Refusal::NotLeader { .. }
+                rejected @ (Refusal::NotLeader { .. }
                 | Refusal::FeatureUnavailable(..)
                 | Refusal::ForeignSession),
             ),
-        ) if results.iter().all(|result| result == first) => Err(refused.clone()),
+        ) if results.iter().all(|result| result == first) => Err(rejected.clone()),
         _ => Ok(results),
     }
 }

@@ -1,7 +1,7 @@
 //! Waits until the replicator is done with the operations of a stream.
 //!
 //! Usually the executed index shows that. But an executor that works on several subjects at a time can be done with an operation *early*,
-//! while an operation of another subject holds the executed index back. The stream then asks for the outcome of each operation.
+//! while an operation of another subject blocks the executed index. The stream then requests the outcome of each operation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
-use super::runs::Ready;
+use super::runs::OrderedStreamResults;
 use crate::grpc::operations::OperationsService;
 
 /// The stream waits this long for the executed index before it asks for outcomes. The index usually arrives in time, and is far cheaper.
@@ -18,21 +18,24 @@ const INDEX_WAIT: Duration = Duration::from_millis(50);
 const AWAITED_MAX: usize = 256;
 
 /// For each operation, whether it was skipped; `None` if that is unknown.
-pub(super) type Skipped = BTreeMap<u64, Option<bool>>;
+pub(super) type SkippedByIndex = BTreeMap<u64, Option<bool>>;
 
 impl OperationsService {
     /// Waits until the replicator is done with the operations. Returns their outcomes if the executed index has not reached them by then.
-    pub(super) async fn done(&self, ready: &Ready) -> Result<Option<Skipped>, Status> {
+    pub(super) async fn wait_until_done(
+        &self,
+        ready: &OrderedStreamResults,
+    ) -> Result<Option<SkippedByIndex>, Status> {
         tokio::select! {
             biased;
-            executed = self.executed(ready.highest) => executed.map(|()| None),
+            executed = self.wait_until_executed(ready.highest) => executed.map(|()| None),
             Some(skipped) = self.done_early(ready) => Ok(Some(skipped)),
         }
     }
 
     /// Asks for the outcome of each operation. Returns `None` if too many clients wait for outcomes, and never returns if the executor
     /// works in log order.
-    async fn done_early(&self, ready: &Ready) -> Option<Skipped> {
+    async fn done_early(&self, ready: &OrderedStreamResults) -> Option<SkippedByIndex> {
         loop {
             tokio::time::sleep(INDEX_WAIT).await;
             // Only an executor that can be done early reports `completed_operations`.
@@ -45,7 +48,7 @@ impl OperationsService {
             }
         }
         let indexes: Vec<_> = ready.indexes().collect();
-        let mut skipped = Skipped::new();
+        let mut skipped = SkippedByIndex::new();
         for indexes in indexes.chunks(AWAITED_MAX) {
             let awaited = indexes
                 .iter()

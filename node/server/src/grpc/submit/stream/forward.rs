@@ -20,23 +20,23 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tower::ServiceExt as _;
 
-use super::{Arriving, Responses, not_reading, without_header};
-use crate::grpc::forward::{self, Hop};
-use crate::grpc::intake::{Credit, put_message};
+use super::{SubmitRequestStream, SubmitResponseSender, wait_without_reading, without_header};
+use crate::grpc::forward::{self, ForwardingHop};
+use crate::grpc::intake::{MessageMemoryCredit, put_message};
 use crate::grpc::operations::OperationsService;
-use crate::http2::Demand;
+use crate::http2::FlowControlDemand;
 
-/// Short messages are gathered up to this length. A stream has up to three pieces without credit: here, in its queue, and in h2.
+/// Short messages are batched up to this length. A stream has up to three pieces without credit: here, in its queue, and in h2.
 const PIECE_BYTES: usize = 16 << 10;
 /// The time for the leader to take a piece while others wait for its credit. An overloaded leader lets a stream wait for many seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SLOW_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why no more pieces are sent.
 #[derive(Debug)]
-enum End {
+enum ForwardingStopReason {
     /// The client or the leader has ended the stream.
     Closed,
-    /// The client's stream broke. The operations before that remain submitted, and are answered.
+    /// The client's stream broke. The operations before that remain submitted, and get their responses.
     Invalid(Status),
     /// The leader is slow to read, and other streams need the credit of the current message.
     Evicted,
@@ -45,11 +45,11 @@ enum End {
 impl OperationsService {
     pub(super) async fn forward_stream(
         &self,
-        hop: Hop<'_>,
-        first: (SubmitStreamRequest, Credit),
-        later: Arriving,
-        demand: Option<Arc<Demand>>,
-        responses: &Responses,
+        hop: ForwardingHop<'_>,
+        first: (SubmitStreamRequest, MessageMemoryCredit),
+        later: SubmitRequestStream,
+        demand: Option<Arc<FlowControlDemand>>,
+        responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let leader = hop.leader;
         let (channel, request) = self.to_leader(tokio_stream::empty(), hop)?;
@@ -60,8 +60,8 @@ impl OperationsService {
         let mut client = OperationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let mut answering = pin!(async {
             let call = client.submit_stream(request);
-            let mut answers = self.forwarder.answer(leader, call).await?.into_inner();
-            while let Some(response) = self.forwarder.answer(leader, answers.message()).await?
+            let mut answers = self.forwarder.await_response(leader, call).await?.into_inner();
+            while let Some(response) = self.forwarder.await_response(leader, answers.message()).await?
                 && responses.send(Ok(Box::new(response))).await.is_ok()
             {}
             Ok(())
@@ -71,9 +71,9 @@ impl OperationsService {
             end = send(first, later, demand.as_deref(), pieces) => end,
         };
         match end {
-            End::Closed => answering.await,
-            End::Invalid(status) => answering.await.and(Err(status)),
-            End::Evicted => Err(forward::broken(
+            ForwardingStopReason::Closed => answering.await,
+            ForwardingStopReason::Invalid(status) => answering.await.and(Err(status)),
+            ForwardingStopReason::Evicted => Err(forward::connection_broken(
                 &leader.client_address,
                 "it reads no more of this stream, and other streams need the memory",
             )),
@@ -81,33 +81,36 @@ impl OperationsService {
     }
 }
 
-/// Sends the client's messages to the leader in pieces. While it holds credit, it always waits by [`Credit::kept_for`], so that it can lose
+/// Sends the client's messages to the leader in pieces. While it holds credit, it always waits by [`MessageMemoryCredit::wait_unless_evicted`], so that it can lose
 /// the credit to other streams.
 async fn send(
-    first: (SubmitStreamRequest, Credit),
-    mut later: Arriving,
-    demand: Option<&Demand>,
+    first: (SubmitStreamRequest, MessageMemoryCredit),
+    mut later: SubmitRequestStream,
+    demand: Option<&FlowControlDemand>,
     pieces: mpsc::Sender<Bytes>,
-) -> End {
+) -> ForwardingStopReason {
     let mut next = Ok(Some(first));
     let mut gathered = Vec::new();
     let end = loop {
         let (message, credit) = match next {
             Ok(Some(next)) => next,
-            Ok(None) => break End::Closed,
-            Err(status) => break End::Invalid(status),
+            Ok(None) => break ForwardingStopReason::Closed,
+            Err(status) => break ForwardingStopReason::Invalid(status),
         };
         put_message(&message, &mut gathered);
         drop(message);
         if gathered.len() >= PIECE_BYTES {
             for piece in take(&mut gathered).chunks(PIECE_BYTES) {
                 match credit
-                    .kept_for(PATIENCE, not_reading(demand, pieces.reserve()))
+                    .wait_unless_evicted(
+                        SLOW_LEADER_TIMEOUT,
+                        wait_without_reading(demand, pieces.reserve()),
+                    )
                     .await
                 {
                     Some(Ok(slot)) => slot.send(Bytes::copy_from_slice(piece)),
-                    Some(Err(_)) => return End::Closed,
-                    None => return End::Evicted,
+                    Some(Err(_)) => return ForwardingStopReason::Closed,
+                    None => return ForwardingStopReason::Evicted,
                 }
             }
         }
@@ -125,7 +128,7 @@ async fn send(
             .transpose();
     };
     if !gathered.is_empty() {
-        // If the call has ended, its answer says why.
+        // If the call has ended, its response says why.
         let _ = pieces.send(gathered.into()).await;
     }
     end
@@ -137,9 +140,9 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::grpc::intake::Messages;
-    use crate::grpc::limits::Limits;
-    use crate::telemetry::metrics::Metrics;
+    use crate::grpc::intake::GrpcMessageReader;
+    use crate::grpc::limits::RequestMemoryLimits;
+    use crate::telemetry::metrics::NodeMetrics;
 
     /// Messages with an operation of each length, as they are encoded.
     fn encoded(lengths: &[usize]) -> Vec<u8> {
@@ -154,9 +157,13 @@ mod tests {
         bytes
     }
 
-    async fn forward(bytes: Vec<u8>, limits: &Limits, pieces: mpsc::Sender<Bytes>) -> End {
-        let messages = Messages::of(&mut Request::new(Body::new(Full::new(Bytes::from(bytes)))));
-        let mut later: Arriving = Box::pin(messages.decoded(limits.arriving_streams.clone()));
+    async fn forward(
+        bytes: Vec<u8>,
+        limits: &RequestMemoryLimits,
+        pieces: mpsc::Sender<Bytes>,
+    ) -> ForwardingStopReason {
+        let messages = GrpcMessageReader::of(&mut Request::new(Body::new(Full::new(Bytes::from(bytes)))));
+        let mut later: SubmitRequestStream = Box::pin(messages.decoded(limits.arriving_streams.clone()));
         send(later.next().await.unwrap().unwrap(), later, None, pieces).await
     }
 
@@ -164,26 +171,26 @@ mod tests {
     async fn short_messages_share_a_piece_and_those_before_a_broken_one_are_sent() {
         let whole = encoded(&[1, 2, 2 * PIECE_BYTES, 3, 4]);
         let (pieces, queue) = mpsc::channel(1);
-        let limits = Limits::new(&Metrics::default());
+        let limits = RequestMemoryLimits::new(&NodeMetrics::default());
         let (end, pieces) = tokio::join!(
             forward([&whole[..], b"\0\0"].concat(), &limits, pieces),
             ReceiverStream::new(queue).collect::<Vec<_>>()
         );
-        assert!(matches!(end, End::Invalid(_)), "{end:?}");
+        assert!(matches!(end, ForwardingStopReason::Invalid(_)), "{end:?}");
         assert_eq!((pieces.len(), pieces.concat()), (4, whole));
     }
 
     #[tokio::test(start_paused = true)]
     async fn message_that_the_leader_does_not_read_keeps_its_credit_until_others_need_it() {
         let (pieces, _unread) = mpsc::channel(1);
-        let limits = Limits::new(&Metrics::default());
+        let limits = RequestMemoryLimits::new(&NodeMetrics::default());
         let began = Instant::now();
         let mut other = limits.arriving_streams.long.share();
         let (end, waited) = tokio::join!(biased; forward(encoded(&[1 << 20]), &limits, pieces), async {
             other.grow(usize::MAX).await;
             began.elapsed()
         });
-        assert!(matches!(end, End::Evicted), "{end:?}");
-        assert_eq!(waited, PATIENCE);
+        assert!(matches!(end, ForwardingStopReason::Evicted), "{end:?}");
+        assert_eq!(waited, SLOW_LEADER_TIMEOUT);
     }
 }

@@ -20,17 +20,17 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-use super::Permit;
-use super::permit::Proposals;
-use crate::grpc::forward::{Hop, Needed};
-use crate::grpc::intake::{Credit, Messages};
-use crate::grpc::operations::{OperationsService, Route};
-use crate::grpc::origin::Origin;
-use crate::grpc::{operation, refusal};
-use crate::handle::{Handle, PLACEHOLDER_ID, Recipient, StreamResults};
-use crate::http2::Demand;
-use done_early::Skipped;
-use runs::{Ready, Reorder, split_at};
+use super::AppendPermit;
+use super::permit::RequestProposals;
+use crate::grpc::forward::{ForwardedAuthRequirement, ForwardingHop};
+use crate::grpc::intake::{GrpcMessageReader, MessageMemoryCredit};
+use crate::grpc::operations::{OperationsService, RequestRoute};
+use crate::grpc::origin::RequestOrigin;
+use crate::grpc::{operation, rejection};
+use crate::handle::{NodeCoreHandle, PLACEHOLDER_ID, ProposalResultSender, SubmitStreamResults};
+use crate::http2::FlowControlDemand;
+use done_early::SkippedByIndex;
+use runs::{OrderedStreamResults, ResultReorderBuffer, split_at};
 
 /// Maximum number of operations of a stream in progress.
 const WINDOW_OPERATIONS: u32 = 4_096;
@@ -43,7 +43,7 @@ const BATCH_OPERATIONS_MAX: u32 = 1_024;
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum bytes of operations in a message.
 const MESSAGE_OPERATION_BYTES_MAX: usize = 4 << 20;
-/// A stream that reads nothing for this time tells its connection, so that its unread bytes do not hold up other calls.
+/// A stream that reads nothing for this time notifies its connection, so that its unread bytes do not block other calls.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of responses queued for a client.
 const QUEUED_RESPONSES_MAX: usize = 16;
@@ -53,14 +53,14 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The ID of the next stream of this process.
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
-type Arriving = BoxStream<'static, Result<(v1::SubmitStreamRequest, Credit), Status>>;
+type SubmitRequestStream = BoxStream<'static, Result<(v1::SubmitStreamRequest, MessageMemoryCredit), Status>>;
 /// The responses are boxed, because a channel allocates memory for 32 items at a time, and there may be thousands of streams.
-type Responses = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
-pub(crate) type Outgoing = BoxStream<'static, Result<v1::SubmitStreamResponse, Status>>;
+type SubmitResponseSender = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
+pub(crate) type SubmitResponseStream = BoxStream<'static, Result<v1::SubmitStreamResponse, Status>>;
 
 impl OperationsService {
     /// Serves a stream in its own task.
-    pub(crate) fn stream(self, messages: Messages, origin: Origin) -> Outgoing {
+    pub(crate) fn stream(self, messages: GrpcMessageReader, origin: RequestOrigin) -> SubmitResponseStream {
         let demand = messages.demand();
         let requests = messages.decoded(self.limits.arriving_streams.clone());
         let requests = Box::pin(requests.map(|request| request.map_err(undecodable)));
@@ -78,7 +78,7 @@ impl OperationsService {
                 )),
             };
             if let Err(status) = served {
-                self.metrics.refused(&status);
+                self.metrics.rejected(&status);
                 let _ = responses.send(Err(status)).await;
             }
         });
@@ -87,19 +87,19 @@ impl OperationsService {
 
     async fn serve_stream(
         &self,
-        mut requests: Arriving,
-        demand: Option<Arc<Demand>>,
-        origin: &Origin,
-        responses: &Responses,
+        mut requests: SubmitRequestStream,
+        demand: Option<Arc<FlowControlDemand>>,
+        origin: &RequestOrigin,
+        responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let Some((mut first, credit)) = requests.try_next().await? else {
             return Ok(());
         };
-        let taking = Requests::begin(first.header.clone())?;
+        let taking = SubmitStreamParser::begin(first.header.clone())?;
         match self.route(origin.is_forwarded)? {
-            Route::Leader(leader) => {
-                let needed = Needed::to_submit(&taking.header.client_id);
-                let hop = Hop {
+            RequestRoute::Leader(leader) => {
+                let needed = ForwardedAuthRequirement::to_submit(&taking.header.client_id);
+                let hop = ForwardingHop {
                     leader: &leader,
                     origin,
                     needed,
@@ -108,13 +108,13 @@ impl OperationsService {
                 self.forward_stream(hop, (first, credit), requests, demand, responses)
                     .await
             }
-            Route::ThisNode => {
-                let permit = Permit::new(self, origin, &taking.header.client_id)?;
+            RequestRoute::ThisNode => {
+                let permit = AppendPermit::new(self, origin, &taking.header.client_id)?;
                 first.header = None;
-                let stream = LocalStream {
+                let stream = LeaderSubmitStream {
                     service: self,
                     permit,
-                    open: OpenStream {
+                    open: StreamCloseGuard {
                         core: self.core.clone(),
                         stream: NEXT_STREAM.fetch_add(1, Ordering::Relaxed),
                     },
@@ -137,7 +137,7 @@ fn undecodable(status: Status) -> Status {
 fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
     match request.header {
         None => Ok(()),
-        Some(_) => Err(refusal::invalid(
+        Some(_) => Err(rejection::invalid(
             "a later message of the stream has a header: send it in the first message only, or open another stream",
         )),
     }
@@ -145,22 +145,25 @@ fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
 
 /// Waits for `waiting`, during which the stream reads no requests. After [`STALLED_AFTER`], tells the connection that the stream is
 /// blocked.
-async fn not_reading<T>(connection: Option<&Demand>, waiting: impl Future<Output = T>) -> T {
+async fn wait_without_reading<T>(
+    connection: Option<&FlowControlDemand>,
+    waiting: impl Future<Output = T>,
+) -> T {
     let mut waiting = std::pin::pin!(waiting);
     if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut waiting).await {
         return done;
     }
-    let _stalled = connection.map(Demand::wait);
+    let _stalled = connection.map(FlowControlDemand::wait);
     waiting.await
 }
 
 /// Tells the core that the stream is closed, however it ends.
-struct OpenStream {
-    core: Handle,
+struct StreamCloseGuard {
+    core: NodeCoreHandle,
     stream: StreamId,
 }
 
-impl Drop for OpenStream {
+impl Drop for StreamCloseGuard {
     fn drop(&mut self) {
         let core = self.core.clone();
         let stream = self.stream;
@@ -170,7 +173,7 @@ impl Drop for OpenStream {
 
 /// Reads the operations of a stream from its requests.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub(crate) struct SubmitStreamParser {
     header: v1::SubmitStreamHeader,
     client_id: Arc<str>,
     wait_for: v1::WaitFor,
@@ -178,7 +181,7 @@ pub(crate) struct Requests {
     taken: u64,
 }
 
-impl Requests {
+impl SubmitStreamParser {
     /// Starts with the header of the stream's first message.
     pub(crate) fn begin(header: Option<v1::SubmitStreamHeader>) -> Result<Self, Status> {
         let header = header.ok_or_else(|| {
@@ -225,80 +228,80 @@ impl Requests {
 }
 
 /// A stream that this node processes as leader.
-struct LocalStream<'a> {
+struct LeaderSubmitStream<'a> {
     service: &'a OperationsService,
-    open: OpenStream,
+    open: StreamCloseGuard,
     wait_for: v1::WaitFor,
-    permit: Permit<'a>,
+    permit: AppendPermit<'a>,
     /// A permit for each further operation that may be in progress.
     window: Semaphore,
-    demand: Option<Arc<Demand>>,
+    demand: Option<Arc<FlowControlDemand>>,
 }
 
 /// The results of a stream as they arrive from the core.
-struct Answers {
-    arriving: mpsc::Receiver<StreamResults>,
-    reorder: Reorder,
+struct StreamResultReceiver {
+    arriving: mpsc::Receiver<SubmitStreamResults>,
+    reorder: ResultReorderBuffer,
 }
 
-impl Answers {
+impl StreamResultReceiver {
     fn take_arrived(&mut self) {
         while let Ok(results) = self.arriving.try_recv() {
-            self.reorder.take(results);
+            self.reorder.insert(results);
         }
     }
 }
 
-impl LocalStream<'_> {
-    /// Reads and answers at the same time, so that a client that is slow to take its answers keeps no credit from others.
+impl LeaderSubmitStream<'_> {
+    /// Reads and responds at the same time, so that a client that is slow to read its responses keeps no credit from others.
     async fn pump(
         &self,
-        first: (v1::SubmitStreamRequest, Credit),
-        later: Arriving,
-        requests: Requests,
-        responses: &Responses,
+        first: (v1::SubmitStreamRequest, MessageMemoryCredit),
+        later: SubmitRequestStream,
+        requests: SubmitStreamParser,
+        responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         let (answers, arriving) = mpsc::channel(WINDOW_OPERATIONS as usize);
-        // Operations before an invalid operation or an unreadable message are still answered.
+        // Operations before an invalid operation or an unreadable message still get their responses.
         let reading = async { Ok(self.read(first, later, requests, answers).await) };
         let answering = async {
-            let reorder = Reorder::default();
-            let mut answers = Answers { arriving, reorder };
+            let reorder = ResultReorderBuffer::default();
+            let mut answers = StreamResultReceiver { arriving, reorder };
             loop {
                 answers.take_arrived();
                 let ready = answers.reorder.take_ready();
-                if ready != Ready::default() {
+                if ready != OrderedStreamResults::default() {
                     self.respond(ready, &mut answers, responses).await?;
                 } else if let Some(results) = answers.arriving.recv().await {
-                    answers.reorder.take(results);
+                    answers.reorder.insert(results);
                 } else {
-                    // The core drops the last sender with its last answer.
+                    // The core drops the last sender with its last response.
                     return Ok::<_, Status>(());
                 }
             }
         };
         let (read, ()) = tokio::try_join!(reading, answering)?;
         read?;
-        // The core has ended if answers are missing.
+        // The core has ended if responses are missing.
         let is_complete = self.window.available_permits() == WINDOW_OPERATIONS as usize;
         if !is_complete {
-            return Err(refusal::proposal(Refusal::LeadershipLost));
+            return Err(rejection::proposal(Refusal::LeadershipLost));
         }
         Ok(())
     }
 
     async fn read(
         &self,
-        first: (v1::SubmitStreamRequest, Credit),
-        mut later: Arriving,
-        mut requests: Requests,
-        answers: mpsc::Sender<StreamResults>,
+        first: (v1::SubmitStreamRequest, MessageMemoryCredit),
+        mut later: SubmitRequestStream,
+        mut requests: SubmitStreamParser,
+        answers: mpsc::Sender<SubmitStreamResults>,
     ) -> Result<(), Status> {
         let mut next = Some(first);
         while let Some((request, credit)) = next {
             self.submit(request, credit, &mut requests, &answers).await?;
             let free = self.window.acquire_many(FREE_BEFORE_READ);
-            drop(not_reading(self.demand.as_deref(), free).await);
+            drop(wait_without_reading(self.demand.as_deref(), free).await);
             next = later.try_next().await?;
         }
         Ok(())
@@ -308,9 +311,9 @@ impl LocalStream<'_> {
     async fn submit(
         &self,
         request: v1::SubmitStreamRequest,
-        credit: Credit,
-        requests: &mut Requests,
-        answers: &mpsc::Sender<StreamResults>,
+        credit: MessageMemoryCredit,
+        requests: &mut SubmitStreamParser,
+        answers: &mpsc::Sender<SubmitStreamResults>,
     ) -> Result<(), Status> {
         let mut position = requests.taken();
         let mut left = request.operations.len();
@@ -319,7 +322,7 @@ impl LocalStream<'_> {
             let mut count = 0;
             let mut bytes = 0;
             let mut invalid = None;
-            let mut proposals = Proposals::with_capacity(left.min(BATCH_OPERATIONS_MAX as usize));
+            let mut proposals = RequestProposals::with_capacity(left.min(BATCH_OPERATIONS_MAX as usize));
             while count < BATCH_OPERATIONS_MAX
                 && bytes < BATCH_BYTES
                 && let Some(operation) = each.next()
@@ -336,11 +339,14 @@ impl LocalStream<'_> {
                 proposals.push(Proposal::plain(PLACEHOLDER_ID, operation));
             }
             if count > 0 {
-                let window = credit.while_patient(self.window.acquire_many(count)).await?;
+                let window = credit.wait_for_client(self.window.acquire_many(count)).await?;
                 window.expect("nothing closes the semaphore").forget();
                 left -= proposals.len();
                 let answers = answers.clone();
-                let recipient = Recipient::Stream { position, answers };
+                let recipient = ProposalResultSender::Stream {
+                    position,
+                    reply_to: answers,
+                };
                 self.permit
                     .submit_in_stream(self.open.stream, proposals, bytes, recipient)
                     .await;
@@ -356,9 +362,9 @@ impl LocalStream<'_> {
 
     async fn respond(
         &self,
-        mut ready: Ready,
-        answers: &mut Answers,
-        responses: &Responses,
+        mut ready: OrderedStreamResults,
+        answers: &mut StreamResultReceiver,
+        responses: &SubmitResponseSender,
     ) -> Result<(), Status> {
         if !ready.runs.is_empty() {
             self.window.add_permits(ready.indexes().count());
@@ -366,15 +372,15 @@ impl LocalStream<'_> {
             let mut parked = None;
             if self.wait_for == v1::WaitFor::Executed {
                 let mut told = self
-                    .executed(&ready, answers, responses)
+                    .wait_until_executed(&ready, answers, responses)
                     .await?
                     .unwrap_or_default();
                 let outcomes = self.service.results.outcomes();
                 if let Err((index, status)) = self
-                    .ask_for_outcomes(&ready, outcomes.as_deref(), &mut told)
+                    .request_outcomes(&ready, outcomes.as_deref(), &mut told)
                     .await
                 {
-                    // The operations before `index` are answered as executed. The others are only reported as committed.
+                    // The operations before `index` are reported as executed. The others are only reported as committed.
                     let committed = answers.reorder.committed_from(&ready);
                     response.committed = split_at(&committed, index).1;
                     status.message().clone_into(&mut response.not_executed_because);
@@ -399,18 +405,18 @@ impl LocalStream<'_> {
         }
         ready
             .failed
-            .map_or(Ok(()), |refused| Err(self.permit.refused(refused)))
+            .map_or(Ok(()), |rejected| Err(self.permit.rejected(rejected)))
     }
 
-    /// Asks the replicator about each operation that its latest `outcomes` leave in doubt, and adds the answers to `told`. The replicator
+    /// Asks the replicator about each operation that its latest `outcomes` leave in doubt, and adds the responses to `told`. The replicator
     /// must be done with all operations of `ready`. It also knows what earlier processes and leaders have done.
     ///
     /// Fails at the first operation that is or may have been parked.
-    async fn ask_for_outcomes(
+    async fn request_outcomes(
         &self,
-        ready: &Ready,
+        ready: &OrderedStreamResults,
         outcomes: Option<&v1::ExecutionOutcomes>,
-        told: &mut Skipped,
+        told: &mut SkippedByIndex,
     ) -> Result<(), (OperationIndex, Status)> {
         let service = self.service;
         let Some(outcomes) = outcomes.filter(|outcomes| outcomes.may_park || outcomes.may_skip) else {
@@ -425,7 +431,7 @@ impl LocalStream<'_> {
             .collect();
         for (index, result) in awaited {
             let outcome = service
-                .awaited(index, result, self.permit.origin.execute_until())
+                .await_result(index, result, self.permit.origin.execution_deadline())
                 .await;
             let outcome = outcome.map_err(|status| (index, status))?;
             service
@@ -436,17 +442,17 @@ impl LocalStream<'_> {
         Ok(())
     }
 
-    /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at any
+    /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may cancel at any
     /// time, and its deadline covers the whole stream. Returns their outcomes only if the replicator was done with them before its executed
     /// index reached them.
-    async fn executed(
+    async fn wait_until_executed(
         &self,
-        ready: &Ready,
-        answers: &mut Answers,
-        responses: &Responses,
-    ) -> Result<Option<Skipped>, Status> {
+        ready: &OrderedStreamResults,
+        answers: &mut StreamResultReceiver,
+        responses: &SubmitResponseSender,
+    ) -> Result<Option<SkippedByIndex>, Status> {
         let service = self.service;
-        let executed = service.done(ready);
+        let executed = service.wait_until_done(ready);
         tokio::pin!(executed);
         let mut reported = v1::SubmitStreamResponse::default();
         loop {
@@ -454,21 +460,21 @@ impl LocalStream<'_> {
             let wait_until = self
                 .permit
                 .origin
-                .execute_until()
+                .execution_deadline()
                 .map_or(report_at, |until| until.min(report_at));
             if let Ok(executed) = tokio::time::timeout_at(wait_until, &mut executed).await {
                 return executed;
             }
-            if self.permit.origin.execute_until() == Some(wait_until) {
+            if self.permit.origin.execution_deadline() == Some(wait_until) {
                 let name = &service.config.replicator_name;
                 let replicator = &service.core.published().replicator;
-                return Err(refusal::not_executed_in_time(ready.highest, name, replicator));
+                return Err(rejection::not_executed_in_time(ready.highest, name, replicator));
             }
             answers.take_arrived();
             let replicator = &service.core.published().replicator;
             let report = v1::SubmitStreamResponse {
                 committed: answers.reorder.committed_from(ready),
-                not_executed_because: refusal::execution_obstacle(
+                not_executed_because: rejection::execution_blocker(
                     &service.config.replicator_name,
                     replicator,
                 ),
@@ -492,7 +498,7 @@ impl LocalStream<'_> {
     }
 }
 
-async fn send(response: v1::SubmitStreamResponse, responses: &Responses) -> Result<(), Status> {
+async fn send(response: v1::SubmitStreamResponse, responses: &SubmitResponseSender) -> Result<(), Status> {
     let sent = responses.send(Ok(Box::new(response))).await;
     sent.map_err(|_| Status::cancelled("the client has disconnected"))
 }

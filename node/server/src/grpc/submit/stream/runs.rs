@@ -6,40 +6,41 @@ use raftlog_core::{Committed, Refusal};
 use raftlog_proto::v1::IndexRun;
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use crate::handle::{Answers, StreamResults};
+use crate::handle::{ProposalResults, SubmitStreamResults};
 
 /// The results that arrived before the results of earlier operations.
 #[derive(Debug, Default)]
-pub(crate) struct Reorder {
+pub(crate) struct ResultReorderBuffer {
     /// Position in the stream of the next result to return.
     next: u64,
     /// The results of each batch, by the position of its first operation in the stream.
-    early: BTreeMap<u64, Answers>,
+    early: BTreeMap<u64, ProposalResults>,
 }
 
 /// The results that are next in the stream's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ready {
+pub(crate) struct OrderedStreamResults {
     pub(crate) runs: Vec<IndexRun>,
-    /// The indexes in `runs` that answer a repeated sequence, where the leader has not compared the repeated data with the original.
+    /// The indexes in `runs` that are returned for a repeated sequence, where the leader has not compared the repeated data with the
+    /// original.
     pub(crate) not_compared: Vec<u64>,
     /// The highest index in `runs`.
     pub(crate) highest: OperationIndex,
     /// The term of the last result.
     pub(crate) term: Term,
-    /// The refusal of the operation that follows those in `runs`. The results after it are left out.
+    /// The rejection of the operation that follows those in `runs`. The results after it are left out.
     pub(crate) failed: Option<Refusal>,
 }
 
-impl Reorder {
+impl ResultReorderBuffer {
     /// Adds results.
-    pub(crate) fn take(&mut self, taken: StreamResults) {
+    pub(crate) fn insert(&mut self, taken: SubmitStreamResults) {
         self.early.insert(taken.position, taken.results);
     }
 
     /// Removes and returns the results that are next in the stream's order.
-    pub(crate) fn take_ready(&mut self) -> Ready {
-        let mut ready = Ready::default();
+    pub(crate) fn take_ready(&mut self) -> OrderedStreamResults {
+        let mut ready = OrderedStreamResults::default();
         while ready.failed.is_none()
             && let Some(results) = self.early.remove(&self.next)
         {
@@ -50,7 +51,7 @@ impl Reorder {
     }
 
     /// The indexes of `ready`, which was taken last, and of the committed operations that follow it in the stream.
-    pub(crate) fn committed_from(&self, ready: &Ready) -> Vec<IndexRun> {
+    pub(crate) fn committed_from(&self, ready: &OrderedStreamResults) -> Vec<IndexRun> {
         let mut known = ready.clone();
         let mut next = self.next;
         while known.failed.is_none()
@@ -63,14 +64,14 @@ impl Reorder {
     }
 }
 
-impl Ready {
+impl OrderedStreamResults {
     /// Adds results up to the first failure.
-    fn add_all(&mut self, results: &Answers) {
+    fn add_all(&mut self, results: &ProposalResults) {
         for result in results {
             match result {
                 Ok(committed) => self.add(committed),
-                Err(refusal) => {
-                    self.failed = Some(refusal.clone());
+                Err(rejection) => {
+                    self.failed = Some(rejection.clone());
                     return;
                 }
             }
@@ -133,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn committed(position: u64, index: u64) -> StreamResults {
+    fn committed(position: u64, index: u64) -> SubmitStreamResults {
         let result = Ok(Committed {
             operation_index: OperationIndex(index),
             log_index: LogIndex(index),
@@ -142,7 +143,7 @@ mod tests {
             time: UnixMicros(0),
         });
         let results = [result].into();
-        StreamResults { position, results }
+        SubmitStreamResults { position, results }
     }
 
     fn run(first_index: u64, count: u64) -> IndexRun {
@@ -151,9 +152,9 @@ mod tests {
 
     #[test]
     fn consecutive_indexes_form_one_run_in_any_order_of_arrival() {
-        let mut reorder = Reorder::default();
+        let mut reorder = ResultReorderBuffer::default();
         for at in [2, 1, 0, 3] {
-            reorder.take(committed(at, 10 + at));
+            reorder.insert(committed(at, 10 + at));
         }
         let ready = reorder.take_ready();
         assert_eq!(
@@ -161,26 +162,26 @@ mod tests {
             (vec![run(10, 4)], OperationIndex(13), Term(2))
         );
         // A duplicate that was appended long ago breaks the run.
-        reorder.take(committed(4, 3));
-        reorder.take(committed(5, 14));
-        reorder.take(committed(7, 16));
+        reorder.insert(committed(4, 3));
+        reorder.insert(committed(5, 14));
+        reorder.insert(committed(7, 16));
         assert_eq!(reorder.take_ready().runs, [run(3, 1), run(14, 1)]);
-        assert_eq!(reorder.take_ready(), Ready::default());
-        reorder.take(committed(6, 15));
+        assert_eq!(reorder.take_ready(), OrderedStreamResults::default());
+        reorder.insert(committed(6, 15));
         assert_eq!(reorder.take_ready().runs, [run(15, 2)]);
     }
 
     #[test]
     fn committed_operations_are_known_before_they_are_taken() {
-        let mut reorder = Reorder::default();
-        reorder.take(committed(0, 10));
+        let mut reorder = ResultReorderBuffer::default();
+        reorder.insert(committed(0, 10));
         let ready = reorder.take_ready();
         assert_eq!(reorder.committed_from(&ready), [run(10, 1)]);
         for at in [1, 2, 4] {
-            reorder.take(committed(at, 10 + at));
+            reorder.insert(committed(at, 10 + at));
         }
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 is missing");
-        reorder.take(StreamResults {
+        reorder.insert(SubmitStreamResults {
             position: 3,
             results: smallvec::smallvec![Err(Refusal::LeadershipLost)],
         });
@@ -192,12 +193,12 @@ mod tests {
 
     #[test]
     fn results_end_at_the_first_failure() {
-        let mut reorder = Reorder::default();
+        let mut reorder = ResultReorderBuffer::default();
         let mut batch = committed(0, 1);
         batch.results.push(Err(Refusal::DiskFull));
         batch.results.extend(committed(2, 2).results);
-        reorder.take(batch);
-        reorder.take(committed(3, 3));
+        reorder.insert(batch);
+        reorder.insert(committed(3, 3));
         let ready = reorder.take_ready();
         assert_eq!(
             (ready.runs, ready.failed),

@@ -1,4 +1,4 @@
-//! Translates refusals of the core into gRPC errors: a code, a reason for applications, and one line for people.
+//! Translates rejections of the core into gRPC errors: a code, a reason for applications, and one line for people.
 
 use std::fmt::Display;
 
@@ -16,12 +16,12 @@ use raftlog_core::{
 };
 
 /// The error for a proposal that failed.
-pub(crate) fn proposal(refusal: Refusal) -> Status {
-    match refusal {
+pub(crate) fn proposal(rejection: Refusal) -> Status {
+    match rejection {
         Refusal::NotLeader { leader } => no_leader(leader.as_ref()),
         Refusal::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
         Refusal::Backpressure => backpressure(),
-        Refusal::FeatureUnavailable(needed, holdback) => feature_unavailable(needed, holdback),
+        Refusal::FeatureUnavailable(needed, blocker) => feature_unavailable(needed, blocker),
         Refusal::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
@@ -172,13 +172,13 @@ pub(crate) fn maybe_executed(index: OperationIndex, why: &str) -> Status {
 
 /// The error for a submission that is committed at `index` and was not executed before the caller's deadline.
 pub(crate) fn not_executed_in_time(index: OperationIndex, name: &str, replicator: &ReplicatorView) -> Status {
-    let why = execution_obstacle(name, replicator);
+    let why = execution_blocker(name, replicator);
     let message = format!("operation {index} is committed, but was not executed in time: {why}");
     error::committed_not_executed(Code::DeadlineExceeded, index.0, message)
 }
 
 /// Why the replicator `name` has not executed an operation yet.
-pub(crate) fn execution_obstacle(name: &str, replicator: &ReplicatorView) -> String {
+pub(crate) fn execution_blocker(name: &str, replicator: &ReplicatorView) -> String {
     let executed = replicator.progress.executed_index;
     execution_failure(name, replicator)
         .unwrap_or_else(|| format!("the leader's replicator {name} has executed operations up to {executed}"))
@@ -210,9 +210,9 @@ pub(crate) fn execution_failure(name: &str, replicator: &ReplicatorView) -> Opti
 }
 
 /// The error for a query that failed. Queries change nothing, so clients can repeat them at any node.
-pub(crate) fn query(refusal: QueryRefusal) -> Status {
+pub(crate) fn query(rejection: QueryRefusal) -> Status {
     let late = |reason, message: String| error::status(Code::DeadlineExceeded, reason, message);
-    match refusal {
+    match rejection {
         QueryRefusal::NoLeader { leader: None } => error::status(
             Code::Unavailable,
             reason::NO_LEADER,
@@ -248,12 +248,12 @@ pub(crate) fn query(refusal: QueryRefusal) -> Status {
             reason::NOT_EXECUTED,
             "this node's replicator did not answer in time; query another node".to_owned(),
         ),
-        QueryRefusal::Executor(refused) => refused_by_executor(refused),
+        QueryRefusal::Executor(rejected) => rejected_by_executor(rejected),
     }
 }
 
-fn refused_by_executor(refused: ExecutorQueryRejection) -> Status {
-    let ExecutorQueryRejection { why, message } = refused;
+fn rejected_by_executor(rejected: ExecutorQueryRejection) -> Status {
+    let ExecutorQueryRejection { why, message } = rejected;
     let (code, reason) = match why {
         QueryRejectionKind::Busy => (Code::ResourceExhausted, reason::BACKPRESSURE),
         QueryRejectionKind::Invalid => (Code::InvalidArgument, reason::INVALID_QUERY),
@@ -285,8 +285,8 @@ pub(crate) fn no_leader(leader: Option<&Leader>) -> Status {
 }
 
 /// The error for a leadership transfer that failed.
-pub(crate) fn transfer(refusal: TransferRefusal) -> Status {
-    match refusal {
+pub(crate) fn transfer(rejection: TransferRefusal) -> Status {
+    match rejection {
         TransferRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
         TransferRefusal::BadTarget(why) => {
             error::status(Code::FailedPrecondition, reason::TRANSFER_FAILED, why)
@@ -296,8 +296,8 @@ pub(crate) fn transfer(refusal: TransferRefusal) -> Status {
 }
 
 /// The error for a membership change that was not made.
-pub(crate) fn membership(refusal: ChangeRefusal) -> Status {
-    match refusal {
+pub(crate) fn membership(rejection: ChangeRefusal) -> Status {
+    match rejection {
         ChangeRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
         ChangeRefusal::NotNow(why) => error::status(
             Code::Unavailable,
@@ -342,8 +342,8 @@ pub(crate) fn invalid_change(why: impl Display) -> Status {
 }
 
 /// The error for a snapshot that was not taken.
-pub(crate) fn snapshot(refusal: SnapshotRefusal) -> Status {
-    let (code, why) = match refusal {
+pub(crate) fn snapshot(rejection: SnapshotRefusal) -> Status {
+    let (code, why) = match rejection {
         SnapshotRefusal::Busy => return backpressure(),
         SnapshotRefusal::Unformed => {
             let why = "this node does not belong to a cluster yet; ask a node that does";
@@ -389,9 +389,9 @@ pub(crate) fn replaced(why: &str) -> Status {
     error::status(Code::Aborted, reason::REPLACED, why)
 }
 
-/// The error for a Bootstrap that was refused.
-pub(crate) fn bootstrap(refusal: BootstrapRefusal) -> Status {
-    match refusal {
+/// The error for a Bootstrap that was rejected.
+pub(crate) fn bootstrap(rejection: BootstrapRefusal) -> Status {
+    match rejection {
         BootstrapRefusal::AlreadyFormed(cluster) => error::status(
             Code::FailedPrecondition,
             reason::ALREADY_FORMED,
@@ -502,7 +502,7 @@ mod tests {
     #[test]
     fn membership_refusals_have_their_codes_and_reasons() {
         use ChangeRefusal as Refusal;
-        for (refusal, code, reason) in [
+        for (rejection, code, reason) in [
             (
                 Refusal::NotLeader { leader: None },
                 Code::Unavailable,
@@ -534,9 +534,13 @@ mod tests {
             ),
             (Refusal::LeadershipLost, Code::Aborted, reason::LEADERSHIP_LOST),
         ] {
-            let status = membership(refusal.clone());
-            assert_eq!(status.code(), code, "{refusal:?}");
-            assert_eq!(error::reason_of(&status).as_deref(), Some(reason), "{refusal:?}");
+            let status = membership(rejection.clone());
+            assert_eq!(status.code(), code, "{rejection:?}");
+            assert_eq!(
+                error::reason_of(&status).as_deref(),
+                Some(reason),
+                "{rejection:?}"
+            );
             assert!(!status.message().contains('\n') && !status.message().is_empty());
         }
     }
@@ -544,7 +548,7 @@ mod tests {
     #[test]
     fn snapshot_refusals_have_their_codes_and_reasons() {
         use SnapshotRefusal as Refusal;
-        for (refusal, code, reason) in [
+        for (rejection, code, reason) in [
             (Refusal::Unformed, Code::FailedPrecondition, reason::UNFORMED),
             (Refusal::Busy, Code::ResourceExhausted, reason::BACKPRESSURE),
             (Refusal::NoReplicator, Code::Unavailable, reason::NO_SNAPSHOT),
@@ -556,9 +560,13 @@ mod tests {
             (Refusal::Failed("so"), Code::Unavailable, reason::NO_SNAPSHOT),
             (Refusal::TimedOut, Code::DeadlineExceeded, reason::NO_SNAPSHOT),
         ] {
-            let status = snapshot(refusal);
-            assert_eq!(status.code(), code, "{refusal:?}");
-            assert_eq!(error::reason_of(&status).as_deref(), Some(reason), "{refusal:?}");
+            let status = snapshot(rejection);
+            assert_eq!(status.code(), code, "{rejection:?}");
+            assert_eq!(
+                error::reason_of(&status).as_deref(),
+                Some(reason),
+                "{rejection:?}"
+            );
             assert!(!status.message().contains('\n') && !status.message().is_empty());
         }
     }
@@ -579,7 +587,7 @@ mod tests {
             index: OperationIndex(9),
             executed,
         };
-        for (refusal, code, reason) in [
+        for (rejection, code, reason) in [
             (
                 Refusal::NoLeader { leader: None },
                 Code::Unavailable,
@@ -629,16 +637,20 @@ mod tests {
                 reason::RESULT_TOO_LONG,
             ),
         ] {
-            let status = query(refusal.clone());
-            assert_eq!(status.code(), code, "{refusal:?}");
-            assert_eq!(error::reason_of(&status).as_deref(), Some(reason), "{refusal:?}");
+            let status = query(rejection.clone());
+            assert_eq!(status.code(), code, "{rejection:?}");
+            assert_eq!(
+                error::reason_of(&status).as_deref(),
+                Some(reason),
+                "{rejection:?}"
+            );
             assert!(!status.message().contains('\n') && !status.message().is_empty());
         }
     }
 
     #[test]
     fn proposal_refusals_have_their_codes_and_reasons() {
-        for (refusal, code, reason, nothing_appended) in [
+        for (rejection, code, reason, nothing_appended) in [
             (
                 Refusal::NotLeader { leader: None },
                 Code::Unavailable,
@@ -700,10 +712,18 @@ mod tests {
                 false,
             ),
         ] {
-            let status = proposal(refusal.clone());
-            assert_eq!(status.code(), code, "{refusal:?}");
-            assert_eq!(error::reason_of(&status).as_deref(), Some(reason), "{refusal:?}");
-            assert_eq!(error::nothing_appended(&status), nothing_appended, "{refusal:?}");
+            let status = proposal(rejection.clone());
+            assert_eq!(status.code(), code, "{rejection:?}");
+            assert_eq!(
+                error::reason_of(&status).as_deref(),
+                Some(reason),
+                "{rejection:?}"
+            );
+            assert_eq!(
+                error::nothing_appended(&status),
+                nothing_appended,
+                "{rejection:?}"
+            );
             assert!(!status.message().contains('\n') && !status.message().is_empty());
         }
     }

@@ -1,10 +1,11 @@
-//! The last layer before the router. It sees only gRPC calls that the guard has let pass, so the shortcut skips no check of that layer.
+//! The last layer before the router. It sees only gRPC calls that have passed access control, so the fast path skips no check of that
+//! layer.
 //!
-//! For the service Operations, it refuses a client if all clients together have too many connections to the port, and lets `intake` read
-//! the messages. The most frequent calls then take the *shortcut*: a short `SubmitClientRequest` or `Append` is decoded here and passed
+//! For the service Operations, it rejects a client if all clients together have too many connections to the port, and lets `intake` read
+//! the messages. The most frequent calls then take the *fast path*: a short `SubmitClientRequest` or `Append` is decoded here and passed
 //! straight to the service, because tonic's router and codec take a quarter of the leader's time for such a call. All other requests,
-//! including every malformed one, go on to the router. A message is [*short*](Messages::short) if it is the only one of its request, has at
-//! most 32 KiB, is not compressed, and has arrived in one frame.
+//! including every malformed one, go on to the router. A message is [*short*](GrpcMessageReader::peek_short) if it is the only one of its
+//! request, has at most 32 KiB, is not compressed, and has arrived in one frame.
 //!
 //! Calls of the service Consumers go straight to its server, which needs neither router nor codec.
 
@@ -27,38 +28,38 @@ use tower::{Layer, Service, ServiceExt as _};
 
 use crate::grpc::callers;
 use crate::grpc::consumers::{self, ConsumersServer};
-use crate::grpc::intake::{Messages, ShortCheck, put_message};
+use crate::grpc::intake::{GrpcMessageReader, ShortMessageCheck, put_message};
 use crate::grpc::operations::OperationsService;
-use crate::grpc::traced::Traced;
+use crate::grpc::traced::TracedGrpcService;
 
 const SERVICE: &str = "/raftlog.v1.Operations/";
 
 /// The messages of a `SubmitStream`, in the extensions of a request that has no body any more.
 #[derive(Clone)]
-pub(crate) struct Streamed(Arc<Mutex<Option<Messages>>>);
+pub(crate) struct SubmitStreamBody(Arc<Mutex<Option<GrpcMessageReader>>>);
 
-impl Streamed {
-    pub(crate) fn take(&self) -> Option<Messages> {
+impl SubmitStreamBody {
+    pub(crate) fn take(&self) -> Option<GrpcMessageReader> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// Puts the shortcut before the router of a port.
+/// Puts the fast path before the router of a port.
 #[derive(Clone)]
-pub(crate) struct ShortcutLayer {
+pub(crate) struct GrpcFastPathLayer {
     pub(crate) operations: Arc<OperationsService>,
-    pub(crate) consumers: Traced<ConsumersServer>,
+    pub(crate) consumers: TracedGrpcService<ConsumersServer>,
 }
 
-impl<S> Layer<S> for ShortcutLayer {
-    type Service = Shortcut<S>;
+impl<S> Layer<S> for GrpcFastPathLayer {
+    type Service = GrpcFastPath<S>;
 
-    fn layer(&self, router: S) -> Shortcut<S> {
+    fn layer(&self, router: S) -> GrpcFastPath<S> {
         let Self {
             operations,
             consumers,
         } = self.clone();
-        Shortcut {
+        GrpcFastPath {
             operations,
             consumers,
             router,
@@ -66,15 +67,15 @@ impl<S> Layer<S> for ShortcutLayer {
     }
 }
 
-/// A router with the shortcut.
+/// A router with the fast path.
 #[derive(Clone)]
-pub(crate) struct Shortcut<S> {
+pub(crate) struct GrpcFastPath<S> {
     operations: Arc<OperationsService>,
-    consumers: Traced<ConsumersServer>,
+    consumers: TracedGrpcService<ConsumersServer>,
     router: S,
 }
 
-impl<S> Service<Request<Body>> for Shortcut<S>
+impl<S> Service<Request<Body>> for GrpcFastPath<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
@@ -101,46 +102,48 @@ where
         }
         match method {
             "SubmitStream" => {
-                let messages = Mutex::new(Some(Messages::of(&mut request)));
-                request.extensions_mut().insert(Streamed(Arc::new(messages)));
+                let messages = Mutex::new(Some(GrpcMessageReader::of(&mut request)));
+                request
+                    .extensions_mut()
+                    .insert(SubmitStreamBody(Arc::new(messages)));
                 Box::pin(self.router.call(request))
             }
             // Each method has its own future, so that a call allocates only the size of its own.
             "SubmitClientRequest" if is_plain => {
                 Box::pin(self.clone().unary(request, |service, request| async move {
-                    answer(service.unary::<v1::SubmitClientRequestRequest>(request).await)
+                    encode_result(service.unary::<v1::SubmitClientRequestRequest>(request).await)
                 }))
             }
             "Append" if is_plain => Box::pin(self.clone().unary(request, |service, request| async move {
-                answer(service.unary::<v1::AppendRequest>(request).await)
+                encode_result(service.unary::<v1::AppendRequest>(request).await)
             })),
             _ => {
-                let messages = Messages::of(&mut request);
-                Box::pin(self.clone().route(request, messages, ShortCheck::NotMade))
+                let messages = GrpcMessageReader::of(&mut request);
+                Box::pin(self.clone().route(request, messages, ShortMessageCheck::NotMade))
             }
         }
     }
 }
 
-impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
+impl<S: Service<Request<Body>, Response = Response<Body>>> GrpcFastPath<S> {
     /// Decodes a short message and passes it to `call`. Any other request goes to the router.
     ///
-    /// A long message must not take the shortcut: its operation would keep the buffer of the connection for as long as the log has it in
+    /// A long message must not take the fast path: its operation would keep the buffer of the connection for as long as the log has it in
     /// memory. The limits that the codec checks need no check here, because a short `AppendRequest` is too small to exceed them.
     async fn unary<M: Message + Default, F: Future<Output = Response<Body>>>(
         self,
         mut request: Request<Body>,
         call: impl FnOnce(Arc<OperationsService>, tonic::Request<M>) -> F,
     ) -> Result<Response<Body>, S::Error> {
-        let mut messages = Messages::of(&mut request);
-        let short = match messages.short().await {
+        let mut messages = GrpcMessageReader::of(&mut request);
+        let short = match messages.peek_short().await {
             Ok(short) => short,
             Err(status) => return Ok(status.into_http()),
         };
         let check = if short.is_some() {
-            ShortCheck::Short
+            ShortMessageCheck::Short
         } else {
-            ShortCheck::NotShort
+            ShortMessageCheck::NotShort
         };
         let Some(message) = short.and_then(|short| M::decode(short).ok()) else {
             return Box::pin(self.route(request, messages, check)).await;
@@ -156,8 +159,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
     async fn route(
         self,
         request: Request<Body>,
-        messages: Messages,
-        check: ShortCheck,
+        messages: GrpcMessageReader,
+        check: ShortMessageCheck,
     ) -> Result<Response<Body>, S::Error> {
         match messages
             .into_body(&self.operations.limits.arriving_call_bytes, check)
@@ -165,18 +168,18 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         {
             Ok(body) => self.router.oneshot(request.map(|_| body)).await,
             Err(status) => {
-                self.operations.metrics.refused(&status);
+                self.operations.metrics.rejected(&status);
                 Ok(status.into_http())
             }
         }
     }
 }
 
-fn answer(result: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {
-    result.map_or_else(Status::into_http, |answer| response(answer.get_ref()))
+fn encode_result(result: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {
+    result.map_or_else(Status::into_http, |answer| encode_response(answer.get_ref()))
 }
 
-fn response(answer: &impl Message) -> Response<Body> {
+fn encode_response(answer: &impl Message) -> Response<Body> {
     let mut data = Vec::new();
     put_message(answer, &mut data);
     with_message(data)
@@ -206,7 +209,7 @@ mod tests {
             operation: "xxx".into(),
             ..Default::default()
         };
-        let body = response(&message).into_body().collect().await.unwrap();
+        let body = encode_response(&message).into_body().collect().await.unwrap();
         assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
         assert_eq!(body.to_bytes(), &b"\0\0\0\0\x05\x0a\x03xxx"[..]);
     }

@@ -1,7 +1,7 @@
 //! Keeps a copy of a member's data from running. A copy has the IDs and keys of its original, so the other members cannot tell them
 //! apart: it has to stop before it sends them anything. `raft-node recover` gives it new IDs, and then it may run.
 //!
-//! On Kubernetes, data are a copy if the configuration lists their member in another [`Home`]. On hosts, members may move, so data are a
+//! On Kubernetes, data are a copy if the configuration lists their member in another [`HomeClusterName`]. On hosts, members may move, so data are a
 //! copy once their member was seen running at its listed address.
 
 use std::fs;
@@ -14,30 +14,30 @@ use raftlog_raft::membership::Member;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk as _, DiskErrorKind, FileDisk, FileName, Op, Outcome};
 
-use crate::config::Config;
-use crate::peers::connect::Dialer;
+use crate::config::NodeServerConfig;
+use crate::peers::connect::PeerDialer;
 use crate::peers::reach;
 
 /// The file in which the kubelet writes the full name of a pod.
 const HOSTS: &str = "/etc/hosts";
 /// The beginning of that file in a pod.
-const BY_KUBELET: &str = "# Kubernetes-managed hosts file";
+const KUBELET_HOSTS_HEADER: &str = "# Kubernetes-managed hosts file";
 /// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
 /// Fails if the node must not run. `opened` is its status before it has handled any input.
-pub(crate) async fn refuse(
-    config: &Config,
+pub(crate) async fn reject_cloned_data(
+    config: &NodeServerConfig,
     opened: &Status,
     disk: &mut FileDisk,
-    dialer: &Dialer,
+    dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
     let listed = opened.configuration.member(opened.member_id);
     if let Some(advertised) = HomeClusterName::of_address(&config.client_address) {
         let hosts = fs::read_to_string(HOSTS).unwrap_or_default();
         let actual = actual_home(&advertised, &hosts);
         if let Some(listed) = listed {
-            refuse_outside_home(&actual, listed, opened, disk)?;
+            reject_outside_home(&actual, listed, opened, disk)?;
         }
         if actual != advertised {
             bail!(
@@ -48,7 +48,7 @@ pub(crate) async fn refuse(
         }
     }
     match listed.filter(|listed| config.has_moved_from(listed)) {
-        Some(listed) => refuse_beside_original(config, listed, disk, dialer).await,
+        Some(listed) => reject_beside_original(config, listed, disk, dialer).await,
         None => Ok(()),
     }
 }
@@ -56,7 +56,7 @@ pub(crate) async fn refuse(
 /// The home of this pod, according to the file `hosts`. A copied pod still advertises the address of its original, but its kubelet writes
 /// the real name into that file.
 fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
-    let own_entries = hosts.strip_prefix(BY_KUBELET).unwrap_or_default();
+    let own_entries = hosts.strip_prefix(KUBELET_HOSTS_HEADER).unwrap_or_default();
     // Aliases from the spec of the pod follow after a comment.
     let own_entries = own_entries.split('#').next().unwrap_or_default();
     let home = own_entries.split_whitespace().find_map(|name| {
@@ -68,7 +68,7 @@ fn actual_home(advertised: &HomeClusterName, hosts: &str) -> HomeClusterName {
     home.unwrap_or_else(|| advertised.clone())
 }
 
-fn refuse_outside_home(
+fn reject_outside_home(
     here: &HomeClusterName,
     listed: &Member,
     opened: &Status,
@@ -79,7 +79,7 @@ fn refuse_outside_home(
         return Ok(());
     };
     // A recovered member is at home where it first starts. It may crash before the configuration says so.
-    let new_home = Note {
+    let new_home = MemberMarkerFile {
         file: FileName::named("home"),
         text: format!("{} {here}\n", listed.id),
     };
@@ -102,19 +102,19 @@ fn refuse_outside_home(
     Err(error)
 }
 
-async fn refuse_beside_original(
-    config: &Config,
+async fn reject_beside_original(
+    config: &NodeServerConfig,
     listed: &Member,
     disk: &mut FileDisk,
-    dialer: &Dialer,
+    dialer: &PeerDialer,
 ) -> anyhow::Result<()> {
-    // Without the note, a later start would take over while the original restarts.
-    let is_copy = Note {
+    // Without the marker file, a later start would take over while the original restarts.
+    let is_copy = MemberMarkerFile {
         file: FileName::named("copy"),
         text: format!("{}\n", listed.id),
     };
     if !is_copy.is_stored(disk)? {
-        // This process does not listen yet, so an answer comes from another.
+        // This process does not listen yet, so a response comes from another.
         let found = reach::status_at(dialer, &listed.peer_address, config.election_timeout_min).await;
         if !found.is_ok_and(|status| status.member_id == listed.id.get()) {
             return Ok(());
@@ -131,14 +131,14 @@ async fn refuse_beside_original(
     )
 }
 
-/// A small file in the data directory that records a fact, and that earlier versions ignore. Its text contains the member ID, so the note
+/// A small file in the data directory that records a fact, and that earlier versions ignore. Its text contains the member ID, so the marker
 /// no longer counts once a recovery has changed that ID.
-struct Note {
+struct MemberMarkerFile {
     file: FileName,
     text: String,
 }
 
-impl Note {
+impl MemberMarkerFile {
     fn is_stored(&self, disk: &mut FileDisk) -> anyhow::Result<bool> {
         let read = Op::Read {
             file: self.file,
@@ -170,11 +170,11 @@ mod tests {
         let entry = "10.0.0.7\tdemo-0.demo-peers.drill.svc.cluster.local\tdemo-0\n";
         for (hosts, expected) in [
             (
-                format!("{BY_KUBELET}.\n127.0.0.1\tlocalhost\n{entry}"),
+                format!("{KUBELET_HOSTS_HEADER}.\n127.0.0.1\tlocalhost\n{entry}"),
                 "drill/demo",
             ),
             (
-                format!("{BY_KUBELET}.\n# Entries added by HostAliases.\n{entry}"),
+                format!("{KUBELET_HOSTS_HEADER}.\n# Entries added by HostAliases.\n{entry}"),
                 "shop/demo",
             ),
             (entry.to_owned(), "shop/demo"),

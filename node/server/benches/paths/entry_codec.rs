@@ -5,21 +5,21 @@ use std::hint::black_box;
 use bytes::Bytes;
 use raftlog_application::entry::Entry;
 
-use super::Path;
-use super::entries::Entries;
+use super::HotPathBench;
+use super::entries::EntryGenerator;
 
 fn operation() -> Entry {
-    Entries::submissions().next()
+    EntryGenerator::submissions().next()
 }
 
 /// Encodes an entry into a buffer with enough capacity.
-pub(super) struct Encoding {
+pub(super) struct EntryEncodeBench {
     entry: Entry,
     buffer: Vec<u8>,
     prepared: usize,
 }
 
-impl Encoding {
+impl EntryEncodeBench {
     pub(super) fn new() -> Self {
         Self {
             entry: operation(),
@@ -29,7 +29,7 @@ impl Encoding {
     }
 }
 
-impl Path for Encoding {
+impl HotPathBench for EntryEncodeBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = times;
     }
@@ -44,12 +44,12 @@ impl Path for Encoding {
 }
 
 /// Decodes an entry that shares the buffer.
-pub(super) struct Decoding {
+pub(super) struct EntryDecodeBench {
     bytes: Bytes,
     prepared: usize,
 }
 
-impl Decoding {
+impl EntryDecodeBench {
     pub(super) fn new() -> Self {
         let mut bytes = Vec::new();
         operation().encode(&mut bytes);
@@ -60,7 +60,7 @@ impl Decoding {
     }
 }
 
-impl Path for Decoding {
+impl HotPathBench for EntryDecodeBench {
     fn prepare(&mut self, times: usize) {
         self.prepared = times;
     }

@@ -1,7 +1,7 @@
-//! Submissions that wait until the log has space for more uncommitted entries. The core would refuse them, and their clients would send
+//! Submissions that wait until the log has space for more uncommitted entries. The core would reject them, and their clients would send
 //! them again, which costs most when the node is busiest.
 //!
-//! Only a leader limits the space. When it steps down, all submissions go to the core, which refuses them.
+//! Only a leader limits the space. When it steps down, all submissions go to the core, which rejects them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::grpc::limits::BYTES_MAX;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct QueuedSubmission<T> {
     submission: T,
     bytes: usize,
     /// The end of [`WAIT_MAX`].
@@ -23,12 +23,12 @@ struct Waiting<T> {
 
 /// The waiting submissions, in the order of their arrival.
 #[derive(Debug)]
-pub(super) struct Held<T> {
-    queue: VecDeque<Waiting<T>>,
+pub(super) struct LogAdmissionQueue<T> {
+    queue: VecDeque<QueuedSubmission<T>>,
     bytes: usize,
 }
 
-impl<T> Default for Held<T> {
+impl<T> Default for LogAdmissionQueue<T> {
     fn default() -> Self {
         Self {
             queue: VecDeque::new(),
@@ -37,7 +37,7 @@ impl<T> Default for Held<T> {
     }
 }
 
-impl<T> Held<T> {
+impl<T> LogAdmissionQueue<T> {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -59,7 +59,7 @@ impl<T> Held<T> {
 
     pub(super) fn push(&mut self, now: MonotonicTime, submission: T, bytes: usize) {
         self.bytes += bytes;
-        self.queue.push_back(Waiting {
+        self.queue.push_back(QueuedSubmission {
             submission,
             bytes,
             until: now + WAIT_MAX,
@@ -72,7 +72,7 @@ impl<T> Held<T> {
     /// pile up.
     pub(super) fn pop(&mut self, now: MonotonicTime, space: usize) -> Option<T> {
         let is_due = self.fits(space) || self.deadline() <= now || self.bytes > BYTES_MAX;
-        let Waiting {
+        let QueuedSubmission {
             submission, bytes, ..
         } = self.queue.pop_front_if(|_| is_due)?;
         self.bytes -= bytes;
@@ -86,9 +86,9 @@ mod tests {
 
     #[test]
     fn submissions_wait_in_order_for_space_their_time_or_the_limit() {
-        let mut held = Held::default();
+        let mut held = LogAdmissionQueue::default();
         let now = MonotonicTime::default();
-        let taken = |held: &mut Held<char>, now, space| -> String {
+        let taken = |held: &mut LogAdmissionQueue<char>, now, space| -> String {
             std::iter::from_fn(|| held.pop(now, space)).collect()
         };
         for (name, bytes) in [('a', 4), ('b', 5), ('c', 1), ('d', 9)] {

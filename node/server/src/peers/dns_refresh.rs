@@ -1,5 +1,5 @@
 //! Looks up the names of the other members from time to time. So their last addresses are known when DNS fails, also those of members
-//! that this node is not connected to, and names without an answer are reported.
+//! that this node is not connected to, and names without a response are reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{Configuration, Member};
 use tokio::task::JoinSet;
 
-use crate::handle::Handle;
-use crate::peers::addresses::Addresses;
+use crate::handle::NodeCoreHandle;
+use crate::peers::addresses::PeerAddressBook;
 
 /// Time between lookups.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// Time between lookups while a name cannot be resolved.
 const INTERVAL_FAILING: Duration = Duration::from_secs(5);
-/// Time limit for the answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Time limit for the response.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The two addresses of a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Port {
+enum MemberAddressKind {
     Peer,
     Client,
 }
 
 /// Runs until the core ends.
-pub(crate) async fn run(core: Handle, addresses: Arc<Addresses>) {
+pub(crate) async fn run(core: NodeCoreHandle, addresses: Arc<PeerAddressBook>) {
     let mut watch = core.watch();
     loop {
         let status = Arc::clone(&watch.borrow_and_update());
@@ -47,8 +47,8 @@ pub(crate) async fn run(core: Handle, addresses: Arc<Addresses>) {
     }
 }
 
-/// Looks up the names of all other members at the same time; whether all have an answer.
-async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &Addresses) -> bool {
+/// Looks up the names of all other members concurrently. Returns whether all were resolved.
+async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &PeerAddressBook) -> bool {
     let mut lookups = JoinSet::new();
     let mut members: BTreeMap<_, Member> = BTreeMap::new();
     for member in configuration.members() {
@@ -58,8 +58,8 @@ async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &A
         members.insert(member.id, member.clone());
         // The leader's address for clients is needed to forward requests.
         for (address, port) in [
-            (&member.peer_address, Port::Peer),
-            (&member.client_address, Port::Client),
+            (&member.peer_address, MemberAddressKind::Peer),
+            (&member.client_address, MemberAddressKind::Client),
         ] {
             if let Some(host) = name_in(address) {
                 let id = member.id;
@@ -69,12 +69,12 @@ async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &A
         }
     }
     let mut all_resolved = true;
-    while let Some(answer) = lookups.join_next().await {
-        let Ok((id, port, result)) = answer else {
+    while let Some(response) = lookups.join_next().await {
+        let Ok((id, port, result)) = response else {
             continue;
         };
         all_resolved &= result.is_ok();
-        if port == Port::Peer
+        if port == MemberAddressKind::Peer
             && let Some(member) = members.remove(&id)
         {
             addresses.resolved(&member, result);
@@ -88,7 +88,7 @@ async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &A
 }
 
 async fn look_up(host: &str) -> anyhow::Result<()> {
-    match DnsCache::of_process().resolve(host, ANSWER_MAX).await {
+    match DnsCache::of_process().resolve(host, LOOKUP_TIMEOUT).await {
         Ok(resolved) => match resolved.failure {
             None => Ok(()),
             Some(why) => {
@@ -118,7 +118,7 @@ mod tests {
             client_address: "localhost:1".into(),
             voter: true,
         };
-        let addresses = Addresses::default();
+        let addresses = PeerAddressBook::default();
         addresses.resolved(&member, Err(anyhow!("its earlier name had no address")));
         let configuration = Configuration::new(LogIndex(1), vec![member]);
         look_up_all(&configuration, MemberId::new(1).unwrap(), &addresses).await;
