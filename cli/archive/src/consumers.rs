@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::codec::DecodeError;
-use raftlog_application::table::{CHANGES_BYTES_MAX, Changes, GROUPS_MAX, Table};
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::{CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedTable, ReplicatedTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 
 use crate::{
@@ -41,23 +41,23 @@ pub struct ExportedConsumerTable {
 }
 
 /// Decodes consecutive [`ReplicatedTableDelta`] of an empty table.
-pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, DecodeError> {
-    let mut table = Table::default();
+pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, LogDecodeError> {
+    let mut table = ReplicatedTable::default();
     while !encoded.is_empty() {
-        table.apply(&Changes::decode(&mut encoded)?);
+        table.apply(&ReplicatedTableDelta::decode(&mut encoded)?);
     }
     stored::decode(&table)
 }
 
-fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = Changes> {
+fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = ReplicatedTableDelta> {
     consumers
         .iter()
-        .map(|(name, consumer)| Changes(vec![consumer.change(name, None)]))
+        .map(|(name, consumer)| ReplicatedTableDelta(vec![consumer.change(name, None)]))
 }
 
 /// The replicated table with these consumers.
-pub(crate) fn table(consumers: &StoredConsumers) -> Table {
-    let mut table = Table::default();
+pub(crate) fn table(consumers: &StoredConsumers) -> ReplicatedTable {
+    let mut table = ReplicatedTable::default();
     for changes in changes(consumers) {
         table.apply(&changes);
     }

@@ -19,7 +19,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_application::attributes::{
-    Attributes, ENVELOPE_BYTES_MAX, Envelope, SUBMITTER_BYTES_MAX, Submitter,
+    ENVELOPE_BYTES_MAX, OperationAttributes, OperationEnvelope, SUBMITTER_BYTES_MAX, SubmitterIdentity,
 };
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::Term;
@@ -63,14 +63,14 @@ pub enum ChunkRecordError {
 pub(crate) struct RecordDeltaBase {
     pub(crate) position: OperationPosition,
     /// Only the time and the submitter are set.
-    attributes: Attributes,
+    attributes: OperationAttributes,
 }
 
 impl RecordDeltaBase {
     pub(crate) fn before_block(position: OperationPosition) -> Self {
         Self {
             position,
-            attributes: Attributes::default(),
+            attributes: OperationAttributes::default(),
         }
     }
 
@@ -137,7 +137,7 @@ fn bit(bit: u64, is_set: bool) -> u64 {
 }
 
 /// Appends the fields from the time to the envelope.
-pub fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut Vec<u8>) {
+pub fn put_attributes(attributes: &OperationAttributes, previous: &OperationAttributes, out: &mut Vec<u8>) {
     let has_submitter = attributes.submitter != previous.submitter;
     let has_envelope = !attributes.envelope.is_empty();
     let flags = bit(CONTINUES, attributes.continues)
@@ -154,7 +154,10 @@ pub fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut 
 }
 
 /// Takes the output of [`put_attributes`], and leaves the hash at 0.
-pub fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, ChunkRecordError> {
+pub fn get_attributes(
+    from: &mut Bytes,
+    previous: &OperationAttributes,
+) -> Result<OperationAttributes, ChunkRecordError> {
     let time = UnixMicros(previous.time.0.wrapping_add(get_number(from)?));
     let flags = get_number(from)?;
     if flags & !(CONTINUES | HAS_SUBMITTER | HAS_ENVELOPE) != 0 {
@@ -162,13 +165,13 @@ pub fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attribu
     }
     let submitter = match flags & HAS_SUBMITTER {
         0 => previous.submitter.clone(),
-        _ => Submitter::new(get_bytes(from)?).map_err(|_| ChunkRecordError::Submitter)?,
+        _ => SubmitterIdentity::new(get_bytes(from)?).map_err(|_| ChunkRecordError::Submitter)?,
     };
     let envelope = match flags & HAS_ENVELOPE {
-        0 => Envelope::default(),
-        _ => Envelope::decode(get_bytes(from)?).map_err(|_| ChunkRecordError::Envelope)?,
+        0 => OperationEnvelope::default(),
+        _ => OperationEnvelope::decode(get_bytes(from)?).map_err(|_| ChunkRecordError::Envelope)?,
     };
-    Ok(Attributes {
+    Ok(OperationAttributes {
         envelope,
         time,
         submitter,

@@ -2,8 +2,8 @@
 
 use crate::MalformedReplicationMessage;
 use bytes::{Buf, BufMut as _, Bytes, TryGetError};
-use raftlog_application::attributes::{Attributes, Envelope, Submitter};
-use raftlog_application::entry::{Entry, Hashes, Payload, running_hash};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
+use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, running_hash};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
@@ -20,7 +20,7 @@ pub struct LogOperation {
     /// The data that the client submitted: 1 byte to 1 MiB.
     pub data: Bytes,
     /// Present from feature level 3 on.
-    pub attributes: Option<Attributes>,
+    pub attributes: Option<OperationAttributes>,
     /// It is a [tombstone](crate::erasure), and has the hashes of the erased operation.
     pub is_erased: bool,
 }
@@ -72,7 +72,7 @@ pub struct StateSnapshot {
 
 impl LogOperation {
     /// Appends the operations of an entry to `operations`.
-    pub fn extend_from(operations: &mut Vec<Self>, entry: &Entry) {
+    pub fn extend_from(operations: &mut Vec<Self>, entry: &LogEntry) {
         let last = entry.operation_index;
         let term = entry.term;
         match &entry.payload {
@@ -88,7 +88,7 @@ impl LogOperation {
                 let mut index = last - submission.operations.count();
                 // The last operation has the hashes of the entry, which the replicator then checks.
                 let mut earlier = submission.hashes(index, term, submission.before);
-                let of_entry = Hashes {
+                let of_entry = ChainedHashes {
                     running: entry.running_hash,
                     attributes: submission.attributes_hash,
                 };
@@ -96,7 +96,7 @@ impl LogOperation {
                     index += 1;
                     let continues = index < last;
                     let hashes = if continues { earlier.next() } else { None }.unwrap_or(of_entry);
-                    let attributes = Attributes {
+                    let attributes = OperationAttributes {
                         envelope,
                         time: submission.time,
                         submitter: submission.submitter.clone(),
@@ -147,7 +147,7 @@ impl LogOperation {
     pub fn weight(&self) -> usize {
         const FIXED: usize = 160;
         const { assert!(size_of::<Self>() <= FIXED) };
-        FIXED + self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
+        FIXED + self.data.len() + self.attributes.as_ref().map_or(0, OperationAttributes::weight)
     }
 
     /// The running hash that the operation must have if it follows `previous`. That of a tombstone cannot be checked.
@@ -180,16 +180,16 @@ impl TryFrom<v1::ReplicatedOperation> for LogOperation {
     type Error = MalformedReplicationMessage;
 
     fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, MalformedReplicationMessage> {
-        let attributes = Attributes {
-            envelope: Envelope::decode(operation.envelope)
+        let attributes = OperationAttributes {
+            envelope: OperationEnvelope::decode(operation.envelope)
                 .map_err(|_| MalformedReplicationMessage("an operation has an invalid subject or header"))?,
             time: UnixMicros(operation.time_micros),
-            submitter: Submitter::new(operation.submitter)
+            submitter: SubmitterIdentity::new(operation.submitter)
                 .map_err(|_| MalformedReplicationMessage("an operation has an invalid submitter"))?,
             continues: operation.submission_continues,
             hash: operation.attributes_hash,
         };
-        if attributes.hash == 0 && attributes != Attributes::default() {
+        if attributes.hash == 0 && attributes != OperationAttributes::default() {
             return Err(MalformedReplicationMessage(
                 "an operation has attributes without their hash",
             ));

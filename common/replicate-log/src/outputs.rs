@@ -1,8 +1,8 @@
 //! The [outputs](raftlog_application::outputs) of a state machine, on their way to the leader's log.
 
 use bytes::Bytes;
-use raftlog_application::attributes::Envelope;
-use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, Operations};
+use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::entry::{OPERATION_BYTES_MAX, OPERATIONS_MAX, SubmissionOperations};
 use raftlog_application::outputs::{self, INVALID_SUBJECT};
 use raftlog_proto::v1::{self, StateMachineOutput};
 
@@ -14,14 +14,14 @@ pub struct OutputBatch {
     /// As in the request. The first operation is the output with the next number.
     pub after: u64,
     /// Absent if the queue of the state machine does not have that number.
-    pub operations: Option<Operations>,
+    pub operations: Option<SubmissionOperations>,
 }
 
 impl OutputBatch {
     /// Takes as many of the outputs that follow `after` as fit into one submission, and replaces those that are invalid.
     pub fn new(after: u64, emitted: Vec<StateMachineOutput>) -> Self {
         let mut bytes = 0;
-        let operations: Vec<(Envelope, Bytes)> = (1..)
+        let operations: Vec<(OperationEnvelope, Bytes)> = (1..)
             .zip(emitted)
             .take(OPERATIONS_MAX)
             .map(|(count, output)| operation(after.saturating_add(count), output))
@@ -31,12 +31,15 @@ impl OutputBatch {
             })
             .collect();
         let operations = (!operations.is_empty())
-            .then(|| Operations::new(&operations).expect("the operations are within all limits"));
+            .then(|| SubmissionOperations::new(&operations).expect("the operations are within all limits"));
         Self { after, operations }
     }
 
     pub(crate) fn encode(self) -> v1::EmittedOutputs {
-        let (operations, packed) = self.operations.map(Operations::into_encoding).unwrap_or_default();
+        let (operations, packed) = self
+            .operations
+            .map(SubmissionOperations::into_encoding)
+            .unwrap_or_default();
         v1::EmittedOutputs {
             after: self.after,
             operations,
@@ -51,7 +54,7 @@ impl OutputBatch {
         let operations = if outputs.operations.is_empty() {
             None
         } else {
-            Some(Operations::decode(outputs.operations, packed).map_err(|_| INVALID)?)
+            Some(SubmissionOperations::decode(outputs.operations, packed).map_err(|_| INVALID)?)
         };
         Ok(Self {
             after: outputs.after,
@@ -61,11 +64,11 @@ impl OutputBatch {
 }
 
 /// The operation for the output with that number. It fits into a submission.
-fn operation(number: u64, output: StateMachineOutput) -> (Envelope, Bytes) {
+fn operation(number: u64, output: StateMachineOutput) -> (OperationEnvelope, Bytes) {
     match outputs::check(&output.subject, &output.headers, &output.data) {
         Ok(envelope) => (envelope, output.data),
         Err(why) => (
-            Envelope::new(INVALID_SUBJECT, []).expect("the subject is valid"),
+            OperationEnvelope::new(INVALID_SUBJECT, []).expect("the subject is valid"),
             format!("output {number} is invalid: {why}").into(),
         ),
     }
@@ -90,7 +93,7 @@ mod tests {
             OutputBatch::decode(outputs.clone().encode()).as_ref(),
             Ok(&outputs)
         );
-        let operations = outputs.operations.iter().flat_map(Operations::iter);
+        let operations = outputs.operations.iter().flat_map(SubmissionOperations::iter);
         operations
             .map(|(envelope, _)| envelope.subject().to_owned())
             .collect()

@@ -1,7 +1,7 @@
 //! The operations of a feed. A node packs its entries as they are, and only its replicator splits them into operations.
 
 use bytes::Bytes;
-use raftlog_application::entry::{self, Entry, Payload, Submission, packed};
+use raftlog_application::entry::{self, LogEntry, Payload, Submission, packed};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
@@ -22,9 +22,9 @@ pub struct PackedOperations {
 
 impl PackedOperations {
     /// Packs the operations of consecutive entries from `first` on, which may be inside a submission.
-    pub fn new<'a>(entries: impl Iterator<Item = &'a Entry> + Clone, first: OperationIndex) -> Self {
+    pub fn new<'a>(entries: impl Iterator<Item = &'a LogEntry> + Clone, first: OperationIndex) -> Self {
         let entries = entries.filter(|entry| entry.operation_count() > 0 && entry.operation_index >= first);
-        let mut out = Vec::with_capacity(entries.clone().map(Entry::weight).sum());
+        let mut out = Vec::with_capacity(entries.clone().map(LogEntry::weight).sum());
         let mut ends = None;
         for entry in entries {
             let last = (entry.term, entry.operation_index);
@@ -63,7 +63,7 @@ impl PackedOperations {
 }
 
 /// A replicator has no use for session and key. It would keep them in memory with the operations, without counting them.
-fn without_stamps(entry: &Entry) -> Entry {
+fn without_stamps(entry: &LogEntry) -> LogEntry {
     let payload = match &entry.payload {
         Payload::Submission(submission) => Payload::Submission(Submission {
             operations: submission.operations.clone(),
@@ -72,13 +72,13 @@ fn without_stamps(entry: &Entry) -> Entry {
             submitter: submission.submitter.clone(),
             ..*submission
         }),
-        Payload::Operation(operation) => Payload::Operation(entry::Operation {
+        Payload::Operation(operation) => Payload::Operation(entry::PlainOperation {
             data: operation.data.clone(),
             session: None,
         }),
         other => other.clone(),
     };
-    Entry { payload, ..*entry }
+    LogEntry { payload, ..*entry }
 }
 
 /// The operations of a `PackedFeed` from `first` on. They share its buffer. The first entry is packed whole, so its operations before
@@ -129,8 +129,8 @@ pub fn unpack_feed(request: &mut ReplicateLogRequest) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{Envelope, SUBMITTER_BYTES_MAX, Submitter};
-    use raftlog_application::entry::{OPERATIONS_MAX, Operations, SessionStamp};
+    use raftlog_application::attributes::{OperationEnvelope, SUBMITTER_BYTES_MAX, SubmitterIdentity};
+    use raftlog_application::entry::{OPERATIONS_MAX, SessionStamp, SubmissionOperations};
     use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::feature::FeatureLevel;
     use raftlog_raft::ids::LogIndex;
@@ -150,12 +150,22 @@ mod tests {
     }
 
     fn submission(count: usize, submitter: &str) -> Submission {
-        let operations = vec![(Envelope::new("orders/42", [("a", "b")]).unwrap(), "data".into()); count];
-        let submitter = Submitter::new(submitter.to_owned().into()).unwrap();
-        Submission::new(Operations::new(&operations).unwrap(), submitter, UnixMicros(5))
+        let operations = vec![
+            (
+                OperationEnvelope::new("orders/42", [("a", "b")]).unwrap(),
+                "data".into()
+            );
+            count
+        ];
+        let submitter = SubmitterIdentity::new(submitter.to_owned().into()).unwrap();
+        Submission::new(
+            SubmissionOperations::new(&operations).unwrap(),
+            submitter,
+            UnixMicros(5),
+        )
     }
 
-    fn log_of(payloads: impl IntoIterator<Item = Payload>) -> Vec<Entry> {
+    fn log_of(payloads: impl IntoIterator<Item = Payload>) -> Vec<LogEntry> {
         let mut state = ReplicatedState::default();
         let append = |(at, payload)| {
             let entry = state.next_entry(LogIndex(at), Term(at), payload);
@@ -166,10 +176,10 @@ mod tests {
     }
 
     /// Operation 1 has no attributes, and operations 2 to 4 are one submission.
-    fn log() -> Vec<Entry> {
+    fn log() -> Vec<LogEntry> {
         log_of([
             Payload::Noop,
-            Payload::Operation(entry::Operation {
+            Payload::Operation(entry::PlainOperation {
                 data: "first".into(),
                 session: Some(session(1)),
             }),
@@ -237,7 +247,11 @@ mod tests {
     fn heaviest_submission_fits_and_several_are_refused() {
         let data = Bytes::from(vec![7; entry::OPERATION_BYTES_MAX / OPERATIONS_MAX]);
         let heaviest = Payload::Submission(Submission {
-            operations: Operations::new(&vec![(Envelope::default(), data); OPERATIONS_MAX]).unwrap(),
+            operations: SubmissionOperations::new(&vec![
+                (OperationEnvelope::default(), data);
+                OPERATIONS_MAX
+            ])
+            .unwrap(),
             ..submission(1, &"c".repeat(SUBMITTER_BYTES_MAX))
         });
         let log = log_of([heaviest.clone(), heaviest]);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_proto::v1::{self, ExecutionOutcome};
 
 use crate::MalformedReplicationMessage;
@@ -44,12 +44,14 @@ pub enum NotExecutedReason {
     Unknown,
 }
 
-impl From<OperationState> for NotExecutedReason {
-    fn from(fate: OperationState) -> Self {
+impl From<ParkedOperationState> for NotExecutedReason {
+    fn from(fate: ParkedOperationState) -> Self {
         match fate {
-            OperationState::Waiting | OperationState::Retrying | OperationState::GivenUp => Self::Parked,
-            OperationState::Dropped => Self::Dropped,
-            OperationState::Skipped => Self::Skipped,
+            ParkedOperationState::Waiting
+            | ParkedOperationState::Retrying
+            | ParkedOperationState::GivenUp => Self::Parked,
+            ParkedOperationState::Dropped => Self::Dropped,
+            ParkedOperationState::Skipped => Self::Skipped,
         }
     }
 }

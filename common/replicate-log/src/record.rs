@@ -1,8 +1,8 @@
 //! An operation in a replicator's log on disk, and in a copy for another replicator.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use raftlog_application::attributes::Attributes;
-use raftlog_application::codec::DecodeError;
+use raftlog_application::attributes::OperationAttributes;
+use raftlog_application::codec::LogDecodeError;
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use thiserror::Error;
@@ -23,7 +23,7 @@ pub enum OperationDecodeError {
     #[error("an operation is cut short")]
     Truncated,
     #[error("operation {0} is invalid: {1}")]
-    Attributes(OperationIndex, DecodeError),
+    Attributes(OperationIndex, LogDecodeError),
     #[error("operation {0} has attributes without their hash")]
     NoHash(OperationIndex),
     #[error("operation {0} has {1} bytes")]
@@ -55,7 +55,7 @@ impl LogOperation {
         let running_hash = next()?;
         let index = OperationIndex(flagged & !(HAS_ATTRIBUTES | IS_TOMBSTONE));
         let attributes = (flagged & HAS_ATTRIBUTES != 0)
-            .then(|| Attributes::decode(&mut from))
+            .then(|| OperationAttributes::decode(&mut from))
             .transpose();
         let attributes = attributes.map_err(|error| OperationDecodeError::Attributes(index, error))?;
         if attributes.as_ref().is_some_and(|attributes| attributes.hash == 0) {

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_application::consensus::AppendEntries;
-use raftlog_application::entry::Operation;
+use raftlog_application::consensus::ReplicaAppendEntries;
+use raftlog_application::entry::PlainOperation;
 use raftlog_proto::v1;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
@@ -19,8 +19,8 @@ use crate::handle::SubmitStreamResults;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
-    Committed, FromReplicator, Input, MembershipChange, PeerReport, Proposal, ReplicatorEvent, Request,
-    RequestId, SnapshotId,
+    CommittedProposal, FromReplicator, Input, MembershipChange, PeerReport, Proposal, ProposalBatch,
+    ReplicatorEvent, RequestId, SnapshotId,
 };
 
 /// The kinds of messages between members.
@@ -108,7 +108,7 @@ pub fn append_entries_bytes(
     (from, to): (MemberId, MemberId),
     term: Term,
     level: FeatureLevel,
-    append: AppendEntries,
+    append: ReplicaAppendEntries,
 ) -> Vec<u8> {
     let envelope = wire::RaftMessageEnvelope {
         cluster,
@@ -146,7 +146,7 @@ pub fn change_membership(id: RequestId, bytes: Bytes) -> Option<MembershipChange
 }
 
 /// A `SubmitClientRequestRequest`.
-pub fn operation(bytes: Bytes) -> Option<Operation> {
+pub fn operation(bytes: Bytes) -> Option<PlainOperation> {
     let request = v1::SubmitClientRequestRequest::decode(bytes).ok()?;
     operation::checked(
         request.operation,
@@ -158,7 +158,7 @@ pub fn operation(bytes: Bytes) -> Option<Operation> {
 }
 
 /// An `AppendRequest` of an anonymous client: its valid submissions, with IDs from `first_id` on.
-pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Request> {
+pub fn append(first_id: RequestId, bytes: Bytes) -> Option<ProposalBatch> {
     let request = v1::AppendRequest::decode(bytes).ok()?;
     checks::request(&request).ok()?;
     let mut sender = SubmissionValidator::new(&request, None);
@@ -169,9 +169,9 @@ pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Request> {
     let proposals = valid
         .zip(first_id..)
         .map(|(proposal, id)| Proposal { id, ..proposal });
-    Some(Request {
+    Some(ProposalBatch {
         needs_attributes: true,
-        ..Request::of(proposals)
+        ..ProposalBatch::of(proposals)
     })
 }
 
@@ -203,7 +203,7 @@ pub struct FuzzSubmitStream {
 
 impl FuzzSubmitStream {
     /// Starts with the first `SubmitStreamRequest`.
-    pub fn begin(bytes: Bytes) -> Option<(Self, Vec<(u64, Operation)>)> {
+    pub fn begin(bytes: Bytes) -> Option<(Self, Vec<(u64, PlainOperation)>)> {
         let mut first = v1::SubmitStreamRequest::decode(bytes).ok()?;
         let mut stream = Self {
             requests: SubmitStreamParser::begin(first.header.take()).ok()?,
@@ -214,11 +214,11 @@ impl FuzzSubmitStream {
     }
 
     /// Takes a later request: its operations with their positions in the stream, up to the first invalid operation.
-    pub fn request(&mut self, bytes: Bytes) -> Option<Vec<(u64, Operation)>> {
+    pub fn request(&mut self, bytes: Bytes) -> Option<Vec<(u64, PlainOperation)>> {
         Some(self.take(v1::SubmitStreamRequest::decode(bytes).ok()?))
     }
 
-    fn take(&mut self, request: v1::SubmitStreamRequest) -> Vec<(u64, Operation)> {
+    fn take(&mut self, request: v1::SubmitStreamRequest) -> Vec<(u64, PlainOperation)> {
         // Operations before an invalid operation remain valid.
         let first = self.requests.taken();
         let operations = self.requests.take(request).into_iter().flatten();
@@ -227,7 +227,7 @@ impl FuzzSubmitStream {
 
     /// The operation at `position` is committed at this index. Returns the runs that the client receives now: first index and count.
     pub fn committed(&mut self, position: u64, operation_index: u64) -> Vec<(u64, u64)> {
-        let result = Ok(Committed {
+        let result = Ok(CommittedProposal {
             operation_index: OperationIndex(operation_index),
             log_index: LogIndex(operation_index),
             term: Term(1),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::consensus::Message;
+use raftlog_application::consensus::ReplicaMessage;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
@@ -18,9 +18,9 @@ use crate::driver::leader_commit::SharedCommitIndex;
 use crate::grpc::limits::{MemoryReservation, OVERHEAD_BYTES};
 use crate::telemetry::timings::NodeLatencyStats;
 use raftlog_core::{
-    ChangeRefusal, Committed, CommittedTable, Input, MembershipChange, Output, Query, QueryRefusal,
-    QueryResult, Refusal, Request, RequestId, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd,
-    TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    ChangeRefusal, CommittedProposal, CommittedTable, Input, MembershipChange, Output, ProposalBatch,
+    ProposalRejection, Query, QueryRefusal, QueryResult, RequestId, SnapshotChunk, SnapshotId,
+    SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
 };
 
 /// Maximum number of commands queued for the core.
@@ -33,7 +33,7 @@ pub(crate) const PLACEHOLDER_ID: RequestId = 0;
 pub(crate) type RaftResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
 
 /// The responses to the proposals of a request, in their order.
-pub(crate) type ProposalResults = SmallVec<[Result<Committed, Refusal>; 1]>;
+pub(crate) type ProposalResults = SmallVec<[Result<CommittedProposal, ProposalRejection>; 1]>;
 
 /// The results of consecutive operations of a stream.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(crate) enum ProposalResultSender {
 /// A client's request on its way to the log. Only an [`AppendPermit`](crate::grpc::submit::AppendPermit) makes one.
 pub(crate) struct SubmitCommand {
     /// The request has at least one proposal. The core task assigns their IDs.
-    pub(crate) request: Request,
+    pub(crate) request: ProposalBatch,
     /// Kept until the response, also if the caller cancels: the request may wait in the core.
     pub(crate) reservation: MemoryReservation,
     pub(crate) recipient: ProposalResultSender,
@@ -75,11 +75,11 @@ pub(crate) enum NodeCoreCommand {
         reply_to: oneshot::Sender<Output>,
     },
     RequestVote {
-        message: Message,
+        message: ReplicaMessage,
         reply_to: oneshot::Sender<v1::RequestVoteResponse>,
     },
     CompareHash {
-        message: Message,
+        message: ReplicaMessage,
         reply_to: oneshot::Sender<v1::CompareHashResponse>,
     },
     /// A leader has opened an AppendEntries stream, which takes the responses to that member from now on.
@@ -190,12 +190,14 @@ impl NodeCoreHandle {
     }
 
     /// Queues a request, or rejects it at once if the queue is full.
-    pub(crate) fn try_submit(&self, submit: SubmitCommand) -> Result<(), Refusal> {
+    pub(crate) fn try_submit(&self, submit: SubmitCommand) -> Result<(), ProposalRejection> {
         self.commands
             .try_send(NodeCoreCommand::Submit(submit))
             .map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => Refusal::Backpressure,
-                mpsc::error::TrySendError::Closed(_) => Refusal::NotAppended("the node is stopping"),
+                mpsc::error::TrySendError::Full(_) => ProposalRejection::Backpressure,
+                mpsc::error::TrySendError::Closed(_) => {
+                    ProposalRejection::NotAppended("the node is stopping")
+                }
             })
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::attributes::check_subject;
-use raftlog_application::table::{Change, Changes, Table};
+use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta, TableGroupChange};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
     ConsumerReadRequest, ConsumerReadResult, Request, Response, stored,
@@ -56,9 +56,9 @@ struct Rig {
     log: Vec<v1::LoggedOperation>,
     first: OperationIndex,
     /// The table of the next epoch.
-    loaded: Table,
+    loaded: ReplicatedTable,
     /// The table of this epoch, with its checkpoints.
-    table: Table,
+    table: ReplicatedTable,
     reads: Vec<ConsumerReadRequest>,
     unanswered: BTreeSet<ConsumerCallId>,
     last_call: ConsumerCallId,
@@ -73,14 +73,14 @@ pub fn consumers(data: &[u8]) {
 }
 
 /// Returns the last table.
-pub(crate) fn run(data: &[u8]) -> Table {
+pub(crate) fn run(data: &[u8]) -> ReplicatedTable {
     let mut rig = Rig {
         core: ConsumerCore::new(LIMITS, Planted::default(), 1),
         now: MonotonicTime(1),
         log: Vec::new(),
         first: OperationIndex(1),
-        loaded: Table::default(),
-        table: Table::default(),
+        loaded: ReplicatedTable::default(),
+        table: ReplicatedTable::default(),
         reads: Vec::new(),
         unanswered: BTreeSet::new(),
         last_call: ConsumerCallId(0),
@@ -120,12 +120,14 @@ impl Rig {
             kind::VALUE => {
                 let (length, rest) = bytes.split_first()?;
                 let (key, value) = rest.split_at_checked(usize::from(*length))?;
-                let change = Change {
+                let change = TableGroupChange {
                     name: NAME.into(),
                     clears: false,
                     values: [(Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)))].into(),
                 };
-                self.control(ConsumersControl::Load(Arc::new(Changes(vec![change]))));
+                self.control(ConsumersControl::Load(Arc::new(ReplicatedTableDelta(vec![
+                    change,
+                ]))));
             }
             kind::CALL => self.call(v1::ConsumerCall::decode(bytes.clone()).ok()?)?,
             kind::APPEND => {
@@ -154,7 +156,7 @@ impl Rig {
         let result = self.core.control(self.now, control.clone());
         match control {
             ConsumersControl::Load(part) if result.is_ok() => _ = self.loaded.apply(&part),
-            ConsumersControl::Load(_) | ConsumersControl::End => self.loaded = Table::default(),
+            ConsumersControl::Load(_) | ConsumersControl::End => self.loaded = ReplicatedTable::default(),
             ConsumersControl::Begin(_) => {
                 self.table = std::mem::take(&mut self.loaded);
                 // A restore rewrites a table in this way.
@@ -162,8 +164,8 @@ impl Rig {
                 assert_eq!(consumers.is_ok(), result.is_ok());
                 let mut consumers = consumers.unwrap_or_default();
                 let changes = consumers.iter().map(|(name, stored)| stored.change(name, None));
-                let mut rewritten = Table::default();
-                rewritten.apply(&Changes(changes.collect()));
+                let mut rewritten = ReplicatedTable::default();
+                rewritten.apply(&ReplicatedTableDelta(changes.collect()));
                 assert_eq!(stored::decode(&rewritten).as_ref(), Ok(&consumers));
                 // A recovery does this.
                 let changes = rewritten.changes_to_forget_workers();

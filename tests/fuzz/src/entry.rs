@@ -5,7 +5,7 @@
 //! The whole input is decoded as each of these types.
 
 use bytes::Bytes;
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
 use raftlog_raft::durability::HardState;
@@ -24,13 +24,13 @@ pub fn entry(data: &[u8]) {
 /// Whether the input is valid as any of the types.
 pub(crate) fn decoded(bytes: Bytes) -> bool {
     let mut is_valid = false;
-    if let Ok(entry) = Entry::decode(bytes.clone()) {
+    if let Ok(entry) = LogEntry::decode(bytes.clone()) {
         let mut written = Vec::new();
         entry.encode(&mut written);
         let mut operations = Vec::new();
         LogOperation::extend_from(&mut operations, &entry);
         assert_eq!(operations.len() as u64, entry.operation_count());
-        assert_eq!(Entry::decode(written.into()), Ok(entry));
+        assert_eq!(LogEntry::decode(written.into()), Ok(entry));
         is_valid = true;
     }
     if let Ok(state) = HardState::decode(bytes.clone()) {

@@ -7,13 +7,14 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use raftlog_application::Replica;
-use raftlog_application::entry::{Entry, running_hash};
+use raftlog_application::RaftReplica;
+use raftlog_application::entry::{LogEntry, running_hash};
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
 use raftlog_core::{
-    Bounds, Found, Input, InstallSnapshot, LookupId, Node, NodeConfig, Output, PeerReport, Proposal, Query,
-    ReplicatorEvent, Request, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+    Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, ProposalBatch, Query,
+    ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, SubjectLookupId, SubjectLookupResponse,
+    ToReplicator,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
@@ -124,7 +125,7 @@ struct Rig {
     /// The snapshot that the node offered last to another member.
     offered: Option<SnapshotId>,
     /// The last lookup of subjects.
-    lookup: LookupId,
+    lookup: SubjectLookupId,
     retain_all: bool,
     /// The node has stopped because of a fatal error.
     stopped: bool,
@@ -149,7 +150,7 @@ pub(crate) fn run(data: &[u8]) -> Option<Node> {
 }
 
 /// The field `packed_entries`.
-pub(crate) fn packed(entries: &[Entry]) -> Bytes {
+pub(crate) fn packed(entries: &[LogEntry]) -> Bytes {
     let mut packed = Vec::new();
     for entry in entries {
         let mut encoded = Vec::new();
@@ -283,9 +284,9 @@ impl Rig {
             kind::SUBMIT => {
                 let proposal = Proposal::plain(id, fuzzing::operation(bytes)?);
                 let stream = (chunk.kind & 0x80 != 0).then_some(CLIENT_STREAM);
-                Input::Submit(Request {
+                Input::Submit(ProposalBatch {
                     stream,
-                    ..Request::of([proposal])
+                    ..ProposalBatch::of([proposal])
                 })
             }
             kind::APPEND if chunk.kind & 0x80 == 0 => Input::Submit(fuzzing::append(id, bytes)?),
@@ -293,7 +294,7 @@ impl Rig {
                 id: self.lookup,
                 found: v1::LookUpSubjectsResponse::decode(bytes)
                     .ok()
-                    .map(|response| Found {
+                    .map(|response| SubjectLookupResponse {
                         last_indexes: response.last_indexes.into_iter().map(OperationIndex).collect(),
                         first_index: OperationIndex(response.first_index),
                         searched_through: OperationIndex(response.searched_through),
@@ -317,7 +318,7 @@ impl Rig {
                 Input::PeerReport { node: 2, report }
             }
             kind::SESSION_OR_TRANSFER if bytes.is_empty() => {
-                Input::Submit(Request::of([Proposal::open_session(id)]))
+                Input::Submit(ProposalBatch::of([Proposal::open_session(id)]))
             }
             kind::SESSION_OR_TRANSFER => {
                 let target = Some(u32::from(first_byte(chunk))).filter(|&target| target > 0);
@@ -378,7 +379,7 @@ impl Rig {
     }
 
     /// A term that another member may lead.
-    fn leaders_term(&self, raft: &Replica) -> u64 {
+    fn leaders_term(&self, raft: &RaftReplica) -> u64 {
         let more = u64::from(raft.role() == RoleName::Leader);
         raft.term().saturating_add(more).max(Term(1)).0
     }
@@ -420,7 +421,7 @@ impl Rig {
 
     fn follows_packed(&self, entry: Bytes) -> Option<Bytes> {
         let raft = self.node.raft()?;
-        let payload = Entry::decode(entry).ok()?.payload;
+        let payload = LogEntry::decode(entry).ok()?.payload;
         let log_index = raft.log().last().index.checked_add(1)?;
         let term = Term(self.leaders_term(raft));
         let entry = raft.log().replicated_state().next_entry(log_index, term, payload);
@@ -432,7 +433,7 @@ impl Rig {
     }
 
     /// An `AppendEntriesRequest` without entries that commits the whole log.
-    fn heartbeat(&self, raft: &Replica) -> v1::AppendEntriesRequest {
+    fn heartbeat(&self, raft: &RaftReplica) -> v1::AppendEntriesRequest {
         let last = raft.log().last();
         v1::AppendEntriesRequest {
             term: self.leaders_term(raft),

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::Attributes;
+use raftlog_application::attributes::OperationAttributes;
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorRequest};
 use raftlog_history::{LogConfig, OperationRecord, RetentionLimits};
@@ -165,7 +165,7 @@ impl Rig {
             kind::REQUEST => fuzzing::received(stream, bytes),
             kind::FOLLOWS => self.follows(stream, None, bytes),
             kind::FOLLOWS_WITH_ATTRIBUTES => {
-                self.follows(stream, Some(Attributes::decode(&mut bytes).ok()?), bytes)
+                self.follows(stream, Some(OperationAttributes::decode(&mut bytes).ok()?), bytes)
             }
             kind::CLOSED => Some(ReplicatorCoreEvent::NodeClosed { stream }),
             kind::WAKE => Some(ReplicatorCoreEvent::Wake),
@@ -197,7 +197,7 @@ impl Rig {
     fn follows(
         &self,
         stream: ReplicatorStreamId,
-        attributes: Option<Attributes>,
+        attributes: Option<OperationAttributes>,
         data: Bytes,
     ) -> Option<ReplicatorCoreEvent> {
         if data.is_empty() {
@@ -211,7 +211,7 @@ impl Rig {
             term,
             running_hash: running_hash(last.running_hash, index, term, &data),
             data,
-            attributes: attributes.map(|attributes| Attributes {
+            attributes: attributes.map(|attributes| OperationAttributes {
                 hash: attributes.expected_hash(last.attributes_hash),
                 ..attributes
             }),

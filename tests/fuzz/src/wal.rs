@@ -5,7 +5,7 @@
 //! first segment with valid CRCs, which replaces a chunk of kind 0.
 
 use bytes::Bytes;
-use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_history::OperationRecord;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::LogOperation;
@@ -35,7 +35,7 @@ pub fn wal(data: &[u8]) {
     if !payloads.is_empty() {
         disk.overwrite(segment_name(1), 0, &segment(OWNER, &payloads));
     }
-    check_recovery(disk.clone(), u64::MAX, |log_index| Entry {
+    check_recovery(disk.clone(), u64::MAX, |log_index| LogEntry {
         log_index: LogIndex(log_index),
         term: Term(1),
         operation_index: OperationIndex(0),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::Submitter;
-use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::attributes::SubmitterIdentity;
+use raftlog_application::entry::{PlainOperation, SessionStamp};
 use raftlog_application::session::owner;
 use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
@@ -19,13 +19,13 @@ use crate::submissions::SubmissionNumber;
 pub(crate) type ClientNumber = u32;
 
 /// The identity of a client or a writer. Every other is anonymous.
-pub(crate) fn submitter(number: u32) -> Submitter {
+pub(crate) fn submitter(number: u32) -> SubmitterIdentity {
     let identity = if number.is_multiple_of(2) {
         format!("cn:client-{number}")
     } else {
         String::new()
     };
-    Submitter::new(identity.into()).expect("it is short")
+    SubmitterIdentity::new(identity.into()).expect("it is short")
 }
 
 /// A submission in a request.
@@ -81,7 +81,7 @@ pub(crate) enum Request {
         session: Option<Arc<str>>,
     },
     /// Appends an operation of a concurrent caller of the client library.
-    Shared(Operation),
+    Shared(PlainOperation),
     /// Appends a submission of a writer.
     Append(Attempt),
     /// Opens a session.
@@ -151,10 +151,10 @@ impl Client {
 }
 
 impl Request {
-    pub(crate) fn submitter(&self) -> Submitter {
+    pub(crate) fn submitter(&self) -> SubmitterIdentity {
         match self {
             Self::Operation { client, .. } => submitter(*client),
-            _ => Submitter::default(),
+            _ => SubmitterIdentity::default(),
         }
     }
 
@@ -169,7 +169,7 @@ impl Request {
                 session,
             } => Some(Proposal::plain(
                 id,
-                Operation {
+                PlainOperation {
                     data: data.clone(),
                     session: session.as_ref().map(|client_id| SessionStamp {
                         // Every second client has an identity, as with TLS and access rules.
@@ -185,7 +185,7 @@ impl Request {
             )),
             Self::Measured { data, .. } => Some(Proposal::plain(
                 id,
-                Operation {
+                PlainOperation {
                     data: data.clone(),
                     session: None,
                 },

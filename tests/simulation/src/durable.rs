@@ -1,6 +1,6 @@
 //! Reads the operations that the disks of a pod would have after a power failure now.
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_core::{HistoryStart, Node, NodeConfig};
 use raftlog_history::LogConfig;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
@@ -89,10 +89,10 @@ impl DurableNode {
             return Ok(None);
         };
         let start = raft.history_start();
-        let mut entries = Vec::<Entry>::new();
+        let mut entries = Vec::<LogEntry>::new();
         Wal::open(disk, WalOptions::new(node.member_id().get()), &mut |visit| {
             match visit {
-                Visit::Truncate(from) => entries.retain(|entry: &Entry| entry.log_index < from),
+                Visit::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
                 Visit::Record(entry) => entries.push(entry),
                 Visit::State(_) => {}
             }

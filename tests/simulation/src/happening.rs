@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
-use raftlog_application::consensus::{Body, Message};
+use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_consumers::ConsumerReadRequest;
 use raftlog_core::{
-    Committed, Condition, CopyRequest, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
-    PeerReport, Refusal, RequestId, SnapshotPart,
+    AppendCondition, CommittedProposal, CopyRequest, Input, InstallSnapshot, InstallSnapshotResponse,
+    PeerReport, ProposalRejection, RequestId, SnapshotPart, SubjectLookupId, SubjectLookupResponse,
 };
 use raftlog_history::{CompressionJob, ErasureChunkSearch};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
@@ -29,7 +29,7 @@ pub(crate) enum Happening {
         from: NodeNumber,
         epoch: u64,
         cluster: ClusterId,
-        message: Message,
+        message: ReplicaMessage,
     },
     /// A snapshot message arrives.
     Snapshot {
@@ -71,7 +71,7 @@ pub(crate) enum Happening {
     /// A node asks its replicator for subjects.
     LookUp(Lookup),
     /// A node learns the result of a lookup.
-    Found(LookupId, Option<Found>),
+    Found(SubjectLookupId, Option<SubjectLookupResponse>),
     /// A node is asked for operations of its replicator.
     CopyRequested(Box<CopyCall>),
     /// A node gets the answer to the request with this ID, which is empty after a failure.
@@ -111,7 +111,7 @@ pub(crate) enum Happening {
     /// The stream between a node and its replicator breaks.
     BreakStream(NodeNumber),
     /// A client receives a response.
-    Response(RequestId, Result<Committed, Refusal>),
+    Response(RequestId, Result<CommittedProposal, ProposalRejection>),
     /// A request of a client times out.
     RequestTimeout(RequestId),
     /// A client receives the result of a read.
@@ -146,9 +146,9 @@ pub(crate) struct CopyCall {
 /// A lookup of subjects.
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    pub(crate) id: LookupId,
+    pub(crate) id: SubjectLookupId,
     pub(crate) through: OperationIndex,
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<AppendCondition>,
     /// The node gives up at this true time.
     pub(crate) until: MonotonicTime,
 }
@@ -332,12 +332,14 @@ impl Entry {
     }
 }
 
-fn hash_body(body: &Body, trace: &mut impl Hasher) {
+fn hash_body(body: &ReplicaMessageBody, trace: &mut impl Hasher) {
     std::mem::discriminant(body).hash(trace);
     match body {
-        Body::RequestVote(request) => (request.pre_vote, request.last.index, request.last.term).hash(trace),
-        Body::Vote { pre_vote, answer } => (pre_vote, answer).hash(trace),
-        Body::AppendEntries(request) => {
+        ReplicaMessageBody::RequestVote(request) => {
+            (request.pre_vote, request.last.index, request.last.term).hash(trace)
+        }
+        ReplicaMessageBody::Vote { pre_vote, answer } => (pre_vote, answer).hash(trace),
+        ReplicaMessageBody::AppendEntries(request) => {
             (
                 request.previous.index,
                 request.commit,
@@ -346,11 +348,11 @@ fn hash_body(body: &Body, trace: &mut impl Hasher) {
             )
                 .hash(trace);
         }
-        Body::AppendEntriesResponse(response) => {
+        ReplicaMessageBody::AppendEntriesResponse(response) => {
             (response.round, response.match_index, response.received).hash(trace);
         }
-        Body::TimeoutNow => {}
-        Body::Compare(comparison) | Body::Compared(comparison) => {
+        ReplicaMessageBody::TimeoutNow => {}
+        ReplicaMessageBody::Compare(comparison) | ReplicaMessageBody::Compared(comparison) => {
             (comparison.position.index, comparison.running_hash).hash(trace);
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_application::entry::Submission;
-use raftlog_application::table::{Changes, Table};
+use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
@@ -52,7 +52,7 @@ pub struct SeenEntry {
     /// The last executed operation, if the entry is a mark of execution progress.
     pub executed_through: Option<OperationIndex>,
     /// The changes of the table, if the entry is a checkpoint of consumers.
-    pub checkpoint: Option<Arc<Changes>>,
+    pub checkpoint: Option<Arc<ReplicatedTableDelta>>,
 }
 
 /// An observed operation.
@@ -141,7 +141,7 @@ pub struct SeenState {
     /// The last mark of execution progress.
     pub executed_through: OperationIndex,
     /// The consumers, and the number of checkpoints.
-    pub table: (Table, u64),
+    pub table: (ReplicatedTable, u64),
     /// Number of outputs.
     pub outputs: u64,
 }
@@ -198,7 +198,7 @@ pub struct Invariants {
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
-    pub(crate) checkpoints: Vec<Arc<Changes>>,
+    pub(crate) checkpoints: Vec<Arc<ReplicatedTableDelta>>,
 }
 
 impl Invariants {
@@ -1549,7 +1549,7 @@ mod tests {
 
     #[test]
     fn repeated_skipped_and_invented_outputs_are_detected() {
-        use raftlog_application::attributes::Submitter;
+        use raftlog_application::attributes::SubmitterIdentity;
 
         let run = |numbers: &[u64]| {
             let mut state = State::default();
@@ -1562,7 +1562,7 @@ mod tests {
                 raftlog_replicate_log::OutputBatch::new(0, numbers.iter().copied().map(output).collect());
             let submission = Submission::new(
                 outputs.operations.unwrap(),
-                Submitter::state_machine(),
+                SubmitterIdentity::state_machine(),
                 UnixMicros(1),
             );
             seen.outputs_are_next(OperationIndex(1), &submission).is_ok()

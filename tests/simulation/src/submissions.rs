@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{Attributes, Submitter};
-use raftlog_application::entry::{Operations, Submission};
-use raftlog_application::keys::Digest;
-use raftlog_core::{Committed, Condition, Proposal, Refusal};
+use raftlog_application::attributes::{OperationAttributes, SubmitterIdentity};
+use raftlog_application::entry::{Submission, SubmissionOperations};
+use raftlog_application::keys::KeyDigest;
+use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
@@ -53,13 +53,13 @@ pub(crate) struct Submissions {
     /// The committed submissions by their first operation.
     committed: BTreeMap<OperationIndex, Submission>,
     /// The attributes of each committed operation that has any.
-    attributes: BTreeMap<OperationIndex, Attributes>,
+    attributes: BTreeMap<OperationIndex, OperationAttributes>,
     /// The committed operations of each subject, in order.
     subjects: BTreeMap<String, Vec<OperationIndex>>,
     keys_max: usize,
     key_uses: Vec<KeyUse>,
     /// The position of each key's last use in `key_uses`.
-    last_uses: BTreeMap<Digest, usize>,
+    last_uses: BTreeMap<KeyDigest, usize>,
     /// Keys that leaders have appended, including those that were truncated.
     keys_appended: usize,
     /// The highest first index of any replicator that has answered a lookup.
@@ -86,7 +86,7 @@ impl Submissions {
             append
                 .operations
                 .iter()
-                .flat_map(Operations::iter)
+                .flat_map(SubmissionOperations::iter)
                 .take(1)
                 .map(|(_, data)| (data, number)),
         );
@@ -140,7 +140,7 @@ impl Submissions {
     }
 
     /// The attributes of a committed operation.
-    pub(crate) fn attributes_of(&self, index: OperationIndex) -> Option<&Attributes> {
+    pub(crate) fn attributes_of(&self, index: OperationIndex) -> Option<&OperationAttributes> {
         self.attributes.get(&index)
     }
 
@@ -211,7 +211,7 @@ impl Submissions {
         for (index, (envelope, _)) in first.through(last).zip(submission.operations.iter()) {
             let subject = envelope.subject().to_owned();
             self.subjects.entry(subject).or_default().push(index);
-            let attributes = Attributes {
+            let attributes = OperationAttributes {
                 envelope,
                 time: submission.time,
                 submitter: submission.submitter.clone(),
@@ -219,7 +219,8 @@ impl Submissions {
                 hash: 0,
             };
             hash = attributes.expected_hash(hash);
-            self.attributes.insert(index, Attributes { hash, ..attributes });
+            self.attributes
+                .insert(index, OperationAttributes { hash, ..attributes });
         }
         self.committed.insert(first, submission.clone());
         Ok(())
@@ -244,7 +245,7 @@ impl Submissions {
         demand(is_copy(submission, append), "submissions are whole", || {
             format!("{append:?} is committed at index {first} as {submission:?}")
         })?;
-        for Condition {
+        for AppendCondition {
             subject,
             unchanged_since,
         } in &append.conditions
@@ -263,7 +264,7 @@ impl Submissions {
     }
 
     /// A key is appended again only after its life, and no key is evicted within a minute.
-    fn use_key(&mut self, key: Digest, used: KeyUse) -> Verdict {
+    fn use_key(&mut self, key: KeyDigest, used: KeyUse) -> Verdict {
         let at = self.key_uses.len();
         let KeyUse { first, time } = used;
         self.key_uses.push(used);
@@ -292,7 +293,7 @@ impl Submissions {
     }
 
     /// An acknowledged submission is committed at the index and with the time of the answer, also if the attempt was a repeat.
-    pub(crate) fn acknowledged(&mut self, number: SubmissionNumber, answer: &Committed) -> Verdict {
+    pub(crate) fn acknowledged(&mut self, number: SubmissionNumber, answer: &CommittedProposal) -> Verdict {
         self.sent[number].unanswered -= 1;
         let append = self.get(number);
         let found = self.at(answer.operation_index);
@@ -314,7 +315,7 @@ impl Submissions {
     pub(crate) fn refused(
         &mut self,
         number: SubmissionNumber,
-        refusal: &Refusal,
+        refusal: &ProposalRejection,
         known: OperationIndex,
         latest: UnixMicros,
     ) -> Verdict {
@@ -332,7 +333,7 @@ impl Submissions {
         // Whether history reaches back or the log has an index can differ for an attempt that is still on its way.
         let may_change = matches!(
             refusal,
-            Refusal::ConditionTooOld { .. } | Refusal::InvalidOperation(_)
+            ProposalRejection::ConditionTooOld { .. } | ProposalRejection::InvalidOperation(_)
         );
         if may_change && sent.has_overlapped {
             return Ok(());
@@ -348,27 +349,27 @@ impl Submissions {
     }
 
     /// `None` if the refusal is not final.
-    fn is_true(&self, append: &Proposal, refusal: &Refusal, known: OperationIndex) -> Option<bool> {
+    fn is_true(&self, append: &Proposal, refusal: &ProposalRejection, known: OperationIndex) -> Option<bool> {
         let mut conditions = append.conditions.iter();
         Some(match refusal {
-            Refusal::ConditionFailed { subject, index } => {
+            ProposalRejection::ConditionFailed { subject, index } => {
                 self.last_of(subject, known.max(*index)) == *index
                     && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index)
             }
-            Refusal::ConditionTooOld { first_index } => {
-                let is_missed = |it: &Condition| {
+            ProposalRejection::ConditionTooOld { first_index } => {
+                let is_missed = |it: &AppendCondition| {
                     let needed = self.attributes.range(it.unchanged_since + 1..).next();
                     needed.is_some_and(|(index, _)| index < first_index)
                 };
                 *first_index <= self.dropped_before && conditions.any(is_missed)
             }
-            Refusal::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
-            Refusal::KeyReused(first) => self.at(*first).is_some_and(|found| {
+            ProposalRejection::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
+            ProposalRejection::KeyReused(first) => self.at(*first).is_some_and(|found| {
                 let keys = found.key.as_ref().zip(append.key);
                 keys.is_some_and(|(one, other)| one.key == other.key)
                     && Some(&found.operations) != append.operations.as_ref()
             }),
-            Refusal::SequenceReused(first) => self.at(*first).is_some_and(|found| {
+            ProposalRejection::SequenceReused(first) => self.at(*first).is_some_and(|found| {
                 has_sequence(found, append) && Some(&found.operations) != append.operations.as_ref()
             }),
             _ => return None,
@@ -384,7 +385,11 @@ impl Submissions {
     }
 
     /// Executors and readers get the attributes of the committed operation.
-    pub(crate) fn has_attributes(&self, index: OperationIndex, found: Option<&Attributes>) -> Verdict {
+    pub(crate) fn has_attributes(
+        &self,
+        index: OperationIndex,
+        found: Option<&OperationAttributes>,
+    ) -> Verdict {
         let expected = self.attributes.get(&index);
         demand(found == expected, "equal attributes", || {
             format!("a replicator has {found:?} at index {index} instead of {expected:?}")
@@ -392,7 +397,7 @@ impl Submissions {
     }
 
     /// An operation of the other submit calls records its client as well.
-    pub(crate) fn submitted_by(&self, index: OperationIndex, submitter: &Submitter) -> Verdict {
+    pub(crate) fn submitted_by(&self, index: OperationIndex, submitter: &SubmitterIdentity) -> Verdict {
         let found = self.at(index).map(|submission| &submission.submitter);
         demand(
             found.is_none_or(|found| found == submitter),
@@ -437,8 +442,8 @@ fn has_sequence(submission: &Submission, append: &Proposal) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::Envelope;
-    use raftlog_application::keys::KeyStamp;
+    use raftlog_application::attributes::OperationEnvelope;
+    use raftlog_application::keys::IdempotencyKeyStamp;
 
     use super::*;
 
@@ -447,22 +452,27 @@ mod tests {
     /// Begins a submission of two operations with the subject `s`.
     fn begin(seen: &mut Submissions, since: Option<u64>, key: Option<u64>) -> SubmissionNumber {
         let number = seen.next_number();
-        let operation = |at| (Envelope::new("s", []).unwrap(), format!("{number}-{at}").into());
-        let condition = since.map(|since| Condition {
+        let operation = |at| {
+            (
+                OperationEnvelope::new("s", []).unwrap(),
+                format!("{number}-{at}").into(),
+            )
+        };
+        let condition = since.map(|since| AppendCondition {
             subject: "s".to_owned(),
             unchanged_since: OperationIndex(since),
         });
         seen.begin(Proposal {
             id: 0,
-            operations: Some(Operations::new(&[operation(0), operation(1)]).unwrap()),
+            operations: Some(SubmissionOperations::new(&[operation(0), operation(1)]).unwrap()),
             conditions: condition.into_iter().collect(),
             session: None,
-            key: key.map(|key| KeyStamp {
-                key: Digest([key, 0]),
-                content: Digest([number as u64, 0]),
+            key: key.map(|key| IdempotencyKeyStamp {
+                key: KeyDigest([key, 0]),
+                content: KeyDigest([number as u64, 0]),
             }),
             untraced_content: None,
-            submitter: Submitter::default(),
+            submitter: SubmitterIdentity::default(),
         })
     }
 
@@ -516,11 +526,11 @@ mod tests {
             seen.attempt(number);
             violated(seen.refused(number, &refusal, OperationIndex(2), UnixMicros(MINUTE)))
         };
-        let failed = |index| Refusal::ConditionFailed {
+        let failed = |index| ProposalRejection::ConditionFailed {
             subject: "s".to_owned(),
             index: OperationIndex(index),
         };
-        let too_old = || Refusal::ConditionTooOld {
+        let too_old = || ProposalRejection::ConditionTooOld {
             first_index: OperationIndex(3),
         };
         for (since, refusal, invariant) in [
@@ -529,10 +539,14 @@ mod tests {
             (0, failed(3), "final refusals are true"),
             (2, failed(2), "final refusals are true"),
             (0, too_old(), "final refusals are true"),
-            (2, Refusal::InvalidOperation(""), "final refusals are true"),
+            (
+                2,
+                ProposalRejection::InvalidOperation(""),
+                "final refusals are true",
+            ),
             (
                 0,
-                Refusal::KeyReused(OperationIndex(1)),
+                ProposalRejection::KeyReused(OperationIndex(1)),
                 "final refusals are true",
             ),
         ] {
@@ -548,7 +562,7 @@ mod tests {
         assert_eq!(refuse(&mut seen, 0, failed(2)), "refusals are final");
         let number = begin(&mut seen, Some(4), None);
         assert_eq!(
-            refuse(&mut seen, number, Refusal::InvalidOperation("")),
+            refuse(&mut seen, number, ProposalRejection::InvalidOperation("")),
             "nothing"
         );
         seen.sent[number].append.conditions.clear();

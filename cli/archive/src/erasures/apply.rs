@@ -194,7 +194,7 @@ async fn is_free_of_erased_data(
         return Ok(false);
     }
     let state = snapshot::read_replicated_state(store, cluster, name, &manifest, metadata).await?;
-    Ok(state.table.obeys_erasures(OperationIndex(last)) || has_no_errors(&state))
+    Ok(state.table.has_applied_erasures(OperationIndex(last)) || has_no_errors(&state))
 }
 
 fn has_no_errors(state: &ReplicatedState) -> bool {

@@ -1,7 +1,7 @@
 //! Writes the data directory of a node.
 
 use bytes::Bytes;
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_core::HistoryStart;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -29,7 +29,7 @@ pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32)
 /// A data directory without an identity, which no node accepts.
 pub(super) struct NodeDirectoryWriter<'a> {
     disk: &'a mut dyn Disk,
-    wal: Wal<Entry>,
+    wal: Wal<LogEntry>,
     member: MemberId,
     last: LogPosition,
 }
@@ -112,7 +112,7 @@ impl<'a> NodeDirectoryWriter<'a> {
     }
 
     /// Appends entries, which follow all that was written before.
-    pub(super) fn append(&mut self, entries: Vec<Entry>) -> Result<(), ArchiveError> {
+    pub(super) fn append(&mut self, entries: Vec<LogEntry>) -> Result<(), ArchiveError> {
         let Some(last) = entries.last() else {
             return Ok(());
         };
@@ -124,7 +124,7 @@ impl<'a> NodeDirectoryWriter<'a> {
     }
 
     /// Writes entries, which are all committed, so that the node need not hold them in memory when it starts.
-    fn write(&mut self, records: Vec<Entry>) -> Result<(), ArchiveError> {
+    fn write(&mut self, records: Vec<LogEntry>) -> Result<(), ArchiveError> {
         let mut state = Vec::new();
         let hard_state = HardState {
             term: self.last.term,

@@ -1,11 +1,11 @@
 //! Turns archived operations into the entries of a log: an entry for each submission, as in the archived cluster.
 
-use raftlog_application::attributes::Attributes;
-use raftlog_application::entry::{self, Entry, Operations, Payload, SessionStamp, Submission};
+use raftlog_application::attributes::OperationAttributes;
+use raftlog_application::entry::{self, LogEntry, Payload, SessionStamp, Submission, SubmissionOperations};
 use raftlog_application::parked::ParkedSet;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored;
-use raftlog_application::table::Table;
+use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
@@ -24,7 +24,7 @@ pub(super) struct LogRebuilder {
     erasure: RestoreErasure,
     /// The session stamp for the next operation.
     stamp: Option<SessionStamp>,
-    new: Vec<Entry>,
+    new: Vec<LogEntry>,
     /// See [`LogRebuilder::mark`]; 0 for no operation.
     mark: u64,
     marked: Option<(LogPosition, ReplicatedState)>,
@@ -77,7 +77,7 @@ impl LogRebuilder {
     }
 
     /// The entries since the previous call.
-    pub(super) fn take(&mut self) -> Vec<Entry> {
+    pub(super) fn take(&mut self) -> Vec<LogEntry> {
         std::mem::take(&mut self.new)
     }
 
@@ -111,7 +111,7 @@ impl LogRebuilder {
     }
 
     /// Raises the feature level to that of consumers unless the log has it, and replaces the consumers by those of `table`.
-    pub(super) fn set_table(&mut self, table: &Table) -> Result<(), ArchiveError> {
+    pub(super) fn set_table(&mut self, table: &ReplicatedTable) -> Result<(), ArchiveError> {
         let mut payloads = self.state.payloads_for_table(table).into_iter();
         payloads.try_for_each(|payload| self.push(self.last.term, payload))
     }
@@ -171,15 +171,16 @@ impl LogRebuilder {
         let session = self.stamp.take();
         if !self.state.has_attributes() {
             let (_, data) = self.erasure.content(last);
-            return Ok(Payload::Operation(entry::Operation { data, session }));
+            return Ok(Payload::Operation(entry::PlainOperation { data, session }));
         }
         let parts = submission.iter().map(|operation| self.erasure.content(operation));
-        let operations =
-            Operations::new(&parts.collect::<Vec<_>>()).map_err(|why| unusable(last.position.index, &why))?;
-        let Attributes { submitter, time, .. } = last.attributes.clone().unwrap_or(Attributes {
-            time: self.state.time,
-            ..Attributes::default()
-        });
+        let operations = SubmissionOperations::new(&parts.collect::<Vec<_>>())
+            .map_err(|why| unusable(last.position.index, &why))?;
+        let OperationAttributes { submitter, time, .. } =
+            last.attributes.clone().unwrap_or(OperationAttributes {
+                time: self.state.time,
+                ..OperationAttributes::default()
+            });
         Ok(Payload::Submission(Submission {
             session,
             ..Submission::new(operations, submitter, time)

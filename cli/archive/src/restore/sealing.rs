@@ -3,7 +3,7 @@
 //! Compression would take most of the time of a restore. So a block of the archive is copied as it is, if the restored log has the same
 //! hashes before and after it. A block with the data of an erasure does not get here.
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_history::{HistoryDirectoryWriter, OfflineHistoryError};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_replicate_log::{LogOperation, OperationPosition};
@@ -38,7 +38,7 @@ impl<'a> RestoredChunkWriter<'a> {
     /// Adds the operations of the next entries, which were made of this segment.
     pub(super) fn add_entries(
         &mut self,
-        entries: &[Entry],
+        entries: &[LogEntry],
         segment: &ArchiveSegment,
     ) -> Result<(), ArchiveError> {
         let mut operations = Vec::with_capacity(segment.operations.len());

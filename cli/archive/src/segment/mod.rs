@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::encoding::encode_varint;
-use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
 use raftlog_application::entry::running_hash;
 use raftlog_chunk::record::{
     ChunkRecordError, get_attributes, get_bytes, get_number, put_attributes, put_bytes,
@@ -56,7 +56,7 @@ pub struct ArchivedOperation {
     /// Its data.
     pub data: Bytes,
     /// `None` before feature level 3, and in plain segments. Their hash is that in `position`.
-    pub attributes: Option<Attributes>,
+    pub attributes: Option<OperationAttributes>,
     /// It is a tombstone, and has the hashes of the erased operation.
     pub is_erased: bool,
 }
@@ -77,10 +77,10 @@ impl ArchivedOperation {
                 .map(|(name, value)| (name.as_str(), value.as_str()))
                 .collect();
             let headers = headers.iter().map(|(name, value)| (*name, *value));
-            attributes = Some(Attributes {
-                envelope: Envelope::new(&logged.subject, headers).map_err(|why| invalid(&why))?,
+            attributes = Some(OperationAttributes {
+                envelope: OperationEnvelope::new(&logged.subject, headers).map_err(|why| invalid(&why))?,
                 time: UnixMicros(logged.time_micros),
-                submitter: Submitter::new(logged.submitter.into()).map_err(|why| invalid(&why))?,
+                submitter: SubmitterIdentity::new(logged.submitter.into()).map_err(|why| invalid(&why))?,
                 continues: logged.submission_continues,
                 hash: logged.attributes_hash,
             });
@@ -145,7 +145,7 @@ impl ArchivedOperation {
 
     /// Bytes of its data and attributes.
     pub fn weight(&self) -> usize {
-        self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
+        self.data.len() + self.attributes.as_ref().map_or(0, OperationAttributes::weight)
     }
 
     /// The position that it must have if it follows `before`. That of a tombstone cannot be checked.
@@ -213,7 +213,7 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[ArchivedOpera
     let mut term = 0;
     let mut received = 0;
     object.resize(head_bytes, 0);
-    let mut previous = &Attributes::default();
+    let mut previous = &OperationAttributes::default();
     for operation in operations {
         assert_eq!(
             operation.attributes.is_some(),
@@ -376,9 +376,10 @@ fn get_operation(
     let previous = previous.and_then(|previous| previous.attributes.as_ref());
     let attributes = match format {
         ArchiveObjectFormat::Plain => None,
-        ArchiveObjectFormat::Attributes => {
-            Some(get_attributes(from, previous.unwrap_or(&Attributes::default()))?)
-        }
+        ArchiveObjectFormat::Attributes => Some(get_attributes(
+            from,
+            previous.unwrap_or(&OperationAttributes::default()),
+        )?),
     };
     Ok(ArchivedOperation {
         position: ArchivePosition::default(),
@@ -483,13 +484,13 @@ pub(crate) mod tests {
                 index
             };
             let subject = format!("orders/{index}");
-            let mut attributes = Attributes {
+            let mut attributes = OperationAttributes {
                 envelope: match index % 3 {
-                    0 => Envelope::default(),
-                    _ => Envelope::new(&subject, [("a", "ä"), ("b", "")]).unwrap(),
+                    0 => OperationEnvelope::default(),
+                    _ => OperationEnvelope::new(&subject, [("a", "ä"), ("b", "")]).unwrap(),
                 },
                 time: UnixMicros(1_000_000 + first),
-                submitter: Submitter::new(if first % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),
+                submitter: SubmitterIdentity::new(if first % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),
                 continues: (3..5).contains(&(index % 10)),
                 hash: 0,
             };

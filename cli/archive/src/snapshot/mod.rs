@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
 use raftlog_application::entry::OPERATIONS_MAX;
-use raftlog_application::replicated_state::{Decoder, Parent, ReplicatedState};
+use raftlog_application::replicated_state::{ParentCluster, ReplicatedState, ReplicatedStateDecoder};
 use raftlog_raft::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
@@ -71,8 +71,8 @@ pub struct ParentClusterView {
     pub index: u64,
 }
 
-impl From<Parent> for ParentClusterView {
-    fn from(parent: Parent) -> Self {
+impl From<ParentCluster> for ParentClusterView {
+    fn from(parent: ParentCluster) -> Self {
         Self {
             cluster: format!("{:016x}", parent.cluster.get()),
             index: parent.operation_index.0,
@@ -273,7 +273,7 @@ pub(crate) async fn read_replicated_state(
     manifest: &ArchivedSnapshotManifest,
     metadata: NodeSnapshotMetadata,
 ) -> Result<ReplicatedState, ArchiveError> {
-    let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
+    let mut decoder = ReplicatedStateDecoder::new(LogIndex(manifest.last_log_index));
     let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
     for number in begins / PART_BYTES..manifest.parts.len() {
         let mut part = read_part(store, cluster, name, manifest, number).await?;

@@ -1,7 +1,7 @@
 //! Copies a snapshot from a node to the archive.
 
 use bytes::{Bytes, BytesMut};
-use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::ids::LogIndex;
 
@@ -161,7 +161,7 @@ struct SnapshotUpload<'a> {
     received: u64,
     state_bytes: u64,
     whole: crc32fast::Hasher,
-    replicated_state: Decoder,
+    replicated_state: ReplicatedStateDecoder,
 }
 
 impl<'a> SnapshotUpload<'a> {
@@ -181,7 +181,7 @@ impl<'a> SnapshotUpload<'a> {
             received: 0,
             state_bytes,
             whole: crc32fast::Hasher::new(),
-            replicated_state: Decoder::new(LogIndex(manifest.last_log_index)),
+            replicated_state: ReplicatedStateDecoder::new(LogIndex(manifest.last_log_index)),
         }
     }
 

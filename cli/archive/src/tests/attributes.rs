@@ -1,6 +1,6 @@
 //! Feature level 3: attributes, submissions, archivers of earlier versions, and clusters that retain all operations.
 
-use raftlog_application::replicated_state::Decoder;
+use raftlog_application::replicated_state::ReplicatedStateDecoder;
 use raftlog_storage::{retain_all::RetainAll, snapshots::Snapshots};
 
 use super::{
@@ -73,7 +73,7 @@ pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedStat
         "a node that starts without the flag keeps a whole history"
     );
     let (snapshots, _) = Snapshots::open(&mut disk).unwrap();
-    let compacted = Wal::<Entry>::compacted_through_of(&mut disk, written.member.get()).unwrap();
+    let compacted = Wal::<LogEntry>::compacted_through_of(&mut disk, written.member.get()).unwrap();
     // The state machine of a whole history can start from a snapshot within the log.
     let mut within = snapshots.newest().filter(|newest| newest.index > compacted);
     assert_eq!(
@@ -85,7 +85,7 @@ pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedStat
         .find(|manifest| manifest.index == compacted)
         .map_or_else(ReplicatedState::default, |manifest| {
             let metadata = NodeSnapshotMetadata::decode(&manifest.metadata).unwrap();
-            let mut decoder = Decoder::new(manifest.index);
+            let mut decoder = ReplicatedStateDecoder::new(manifest.index);
             decoder.push(
                 snapshots
                     .read_now(&mut disk, manifest.index, metadata.state_bytes)
@@ -96,7 +96,7 @@ pub(super) async fn replay(restore: &ArchiveRestore<'_>) -> (u64, ReplicatedStat
             state
         });
     let after = state.operation_index.0;
-    let mut visit = |visit: Visit<Entry>| {
+    let mut visit = |visit: Visit<LogEntry>| {
         if let Visit::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);

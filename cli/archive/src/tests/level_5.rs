@@ -1,6 +1,6 @@
 //! Feature level 5: compressed segments, and restores that give the history to the replicator.
 
-use raftlog_application::replicated_state::Decoder;
+use raftlog_application::replicated_state::ReplicatedStateDecoder;
 use raftlog_core::HistoryStart;
 use raftlog_history::LogConfig;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, snapshots::Snapshots};
@@ -38,17 +38,17 @@ fn empty_disk() -> (tempfile::TempDir, FileDisk) {
 /// The operations in the log of a node, and its final state.
 fn read_node(disk: &mut FileDisk) -> (Vec<raftlog_replicate_log::LogOperation>, ReplicatedState) {
     let owner = Identity::load(disk).unwrap().unwrap().member.get();
-    let compacted = Wal::<Entry>::compacted_through_of(disk, owner).unwrap();
+    let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner).unwrap();
     let (snapshots, _) = Snapshots::open(disk).unwrap();
     let mut state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]));
     if let Some(base) = snapshots.manifests().find(|it| it.index == compacted) {
         let offset = NodeSnapshotMetadata::decode(&base.metadata).unwrap().state_bytes;
-        let mut decoder = Decoder::new(compacted);
+        let mut decoder = ReplicatedStateDecoder::new(compacted);
         decoder.push(snapshots.read_now(disk, compacted, offset).unwrap());
         state = decoder.finish().unwrap();
     }
     let mut operations = Vec::new();
-    let mut visit = |visit: Visit<Entry>| {
+    let mut visit = |visit: Visit<LogEntry>| {
         if let Visit::Record(entry) = visit {
             state.check(&entry).unwrap();
             state.apply(&entry);

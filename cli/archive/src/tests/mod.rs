@@ -25,7 +25,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{join, pending};
-use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::feature::FeatureLevel;
@@ -591,7 +591,7 @@ async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
 }
 
 /// Restores to an operation, and returns the entries in the data directory.
-async fn restored(store: &ArchiveStore, target: RestoreTarget) -> (Option<Identity>, Vec<Entry>) {
+async fn restored(store: &ArchiveStore, target: RestoreTarget) -> (Option<Identity>, Vec<LogEntry>) {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let restore = ArchiveRestore::prepare(store, CLUSTER, target).await.unwrap();

@@ -1,6 +1,6 @@
 //! A restore keeps the number of a state machine's outputs, so the new cluster continues with the next.
 
-use raftlog_application::attributes::Submitter;
+use raftlog_application::attributes::SubmitterIdentity;
 use raftlog_raft::feature::FeatureLevel;
 
 use super::attributes::{cluster, prepare, replay};
@@ -16,7 +16,7 @@ fn emitting(operations: u64) -> MockArchiveSource {
             continue;
         };
         if operation.position.index >= 23 {
-            attributes.submitter = Submitter::state_machine();
+            attributes.submitter = SubmitterIdentity::state_machine();
         }
         hash = attributes.expected_hash(hash);
         attributes.hash = hash;

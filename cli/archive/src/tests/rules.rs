@@ -1,6 +1,6 @@
 //! The erasures of a running cluster.
 
-use raftlog_application::attributes::Attributes;
+use raftlog_application::attributes::OperationAttributes;
 use raftlog_replicate_log::erasure::ErasureSelection;
 
 use super::attributes::{archive_as_released, cluster, prepare, read, replay};
@@ -37,7 +37,7 @@ fn erase(cluster: &mut MockArchiveSource, erasure: &ErasureSelection) {
     }
     let (envelope, data) = erasure.encode();
     let last = cluster.last().clone();
-    let attributes = Some(Attributes {
+    let attributes = Some(OperationAttributes {
         envelope,
         ..last.attributes.unwrap()
     });

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{Attributes, Envelope, InvalidEnvelope, check_subject};
+use raftlog_application::attributes::{
+    InvalidEnvelope, OperationAttributes, OperationEnvelope, check_subject,
+};
 use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 use serde::{Deserialize, Serialize};
@@ -114,8 +116,8 @@ impl ErasureSelection {
     }
 
     /// The envelope and the data of its operation.
-    pub fn encode(&self) -> (Envelope, Bytes) {
-        let envelope = Envelope::new(ERASE_SUBJECT, [("content-type", "application/json")]);
+    pub fn encode(&self) -> (OperationEnvelope, Bytes) {
+        let envelope = OperationEnvelope::new(ERASE_SUBJECT, [("content-type", "application/json")]);
         let data = serde_json::to_vec(self).expect("it has only texts and numbers");
         (envelope.expect("the texts are valid"), data.into())
     }
@@ -156,12 +158,12 @@ impl ErasureSelection {
 }
 
 /// The envelope of a tombstone with this valid subject.
-pub fn tombstone_envelope(subject: &str) -> Envelope {
-    Envelope::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
+pub fn tombstone_envelope(subject: &str) -> OperationEnvelope {
+    OperationEnvelope::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
 }
 
 /// Replaces the data and the headers of an operation by those of a tombstone.
-pub fn make_tombstone(data: &mut Bytes, attributes: Option<&mut Attributes>) {
+pub fn make_tombstone(data: &mut Bytes, attributes: Option<&mut OperationAttributes>) {
     *data = Bytes::from_static(TOMBSTONE_DATA);
     if let Some(attributes) = attributes {
         attributes.envelope = tombstone_envelope(attributes.envelope.subject());

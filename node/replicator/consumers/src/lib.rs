@@ -39,8 +39,8 @@ mod worker_name;
 
 use std::time::Duration;
 
-use raftlog_application::codec::DecodeError;
-use raftlog_application::table::Table;
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::ReplicatedTable;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl;
@@ -136,7 +136,7 @@ impl ConsumerContext {
 pub struct ConsumerCore {
     context: ConsumerContext,
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
-    loaded: Table,
+    loaded: ReplicatedTable,
     epoch: Option<ConsumerEpoch>,
     /// The process is about to end, so no further epoch begins.
     is_stopping: bool,
@@ -156,18 +156,18 @@ impl ConsumerCore {
         };
         Self {
             context,
-            loaded: Table::default(),
+            loaded: ReplicatedTable::default(),
             epoch: None,
             is_stopping: false,
         }
     }
 
     /// Takes a message of the node. The driver passes [`ConsumersControl::End`] when the stream ends. Fails if the table is invalid.
-    pub fn control(&mut self, now: MonotonicTime, control: ConsumersControl) -> Result<(), DecodeError> {
+    pub fn control(&mut self, now: MonotonicTime, control: ConsumersControl) -> Result<(), LogDecodeError> {
         match (control, &mut self.epoch) {
             (ConsumersControl::Load(part), _) => {
                 self.loaded.apply(&part);
-                stored::check_size(&self.loaded).inspect_err(|_| self.loaded = Table::default())?;
+                stored::check_size(&self.loaded).inspect_err(|_| self.loaded = ReplicatedTable::default())?;
             }
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
@@ -197,7 +197,7 @@ impl ConsumerCore {
     }
 
     /// Ends the current epoch, if any. Returns the table that was loaded for the next.
-    fn end_epoch(&mut self) -> Table {
+    fn end_epoch(&mut self) -> ReplicatedTable {
         if let Some(epoch) = self.epoch.take() {
             epoch.end(&mut self.context);
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_application::attributes::Envelope;
+use raftlog_application::attributes::OperationEnvelope;
 use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_executors::scheduler::{ExecutorAdminCommand, ParkedOperationSelection};
 use raftlog_executors::{AwaitedResults, ExecutorCommandError, ExecutorLogSource, ParkedPage};
@@ -305,7 +305,7 @@ impl ReplicatorCoreHandle {
     pub(super) async fn content_hash(
         &self,
         index: OperationIndex,
-        hashed_part: fn(&Envelope) -> Envelope,
+        hashed_part: fn(&OperationEnvelope) -> OperationEnvelope,
     ) -> Result<Option<u64>, ReplicatorShutdownError> {
         let _slot = self
             .lookups

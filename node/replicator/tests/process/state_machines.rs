@@ -1,7 +1,7 @@
 //! The executor `state-machine`: operations are applied exactly once, with results, while processes are restarted.
 
 use bytes::Bytes;
-use raftlog_application::attributes::Envelope;
+use raftlog_application::attributes::OperationEnvelope;
 use raftlog_application::entry::ContentHash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
@@ -296,7 +296,7 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
 #[test_support::test]
 async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whole_submission() {
     let value = "v".repeat(900);
-    let envelope = Envelope::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
+    let envelope = OperationEnvelope::new("orders/42", [("traceparent", "1"), ("type", &*value)]).unwrap();
     let data = vec![Bytes::from_static(b"paid"); 1_024];
     let mut log = MockNodeLog::numbered(1);
     log.submit(&envelope, &data);

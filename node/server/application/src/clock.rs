@@ -1,5 +1,5 @@
-//! The time of operations. It never goes back, so a wrong clock must not take it into the future, and the timers of state machines must not
-//! have to wait for a clock that is behind.
+//! Log time: the timestamps of operations. It never goes back, so a wrong clock must not take it into the future, and the timers of state
+//! machines must not have to wait for a clock that is behind.
 //!
 //! - **One wrong clock** is outvoted. Every message carries its sender's wall clock, so the votes that elect a leader already bring those
 //!   of a quorum. The leader takes their lower median.
@@ -17,11 +17,11 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::consensus::{Body, Log, Message, WallClock};
+use crate::consensus::{ReplicaLog, ReplicaMessage, ReplicaMessageBody, WallClock};
 
 /// The medians are computed again after this long. Meanwhile the monotonic clock advances them.
 const ESTIMATE_INTERVAL: Duration = Duration::from_millis(100);
-/// Messages take time, so equal clocks seem to be behind the own clock. If the own clock is ahead of a median by less than this, it
+/// Messages take time, so equal clocks seem to be behind the local clock. If the local clock is ahead of a median by less than this, it
 /// replaces that median.
 const DELAY_MAX_MICROS: i128 = 100_000;
 /// A step up to this size is followed at once.
@@ -36,9 +36,9 @@ const SLOWDOWN: i128 = 10;
 
 /// A wall clock, as its distance from the monotonic clock of this member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Offset(i128);
+struct WallClockOffset(i128);
 
-impl Offset {
+impl WallClockOffset {
     fn of(wall_clock: UnixMicros, now: MonotonicTime) -> Self {
         Self(i128::from(wall_clock.0) - i128::from(now.0))
     }
@@ -62,48 +62,48 @@ impl Offset {
 /// The middle of the wall clocks of a quorum. `lower <= upper`, and they are equal for an odd number of clocks. With at most one wrong
 /// clock among several, the true time is between them.
 #[derive(Debug, Clone, Copy)]
-struct Medians {
-    lower: Offset,
-    upper: Offset,
+struct QuorumClockMedians {
+    lower: WallClockOffset,
+    upper: WallClockOffset,
 }
 
-impl Medians {
-    fn nearest_to(self, clock: Offset) -> Offset {
+impl QuorumClockMedians {
+    fn nearest_to(self, clock: WallClockOffset) -> WallClockOffset {
         clock.clamp(self.lower, self.upper)
     }
 }
 
 /// A jump that the trusted clock has not followed.
 #[derive(Debug, Clone, Copy)]
-struct Jump {
-    to: Offset,
+struct ClockJump {
+    to: WallClockOffset,
     since: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Clocks {
-    own: Option<Offset>,
+pub(crate) struct ClusterClocks {
+    own: Option<WallClockOffset>,
     /// The clock of the cluster without the jumps that have not lasted. The leader sets it, and the others copy it.
-    trusted: Option<Offset>,
+    trusted: Option<WallClockOffset>,
     /// The lowest of all clocks that this member has read or heard since its start.
-    slowest: Option<Offset>,
+    slowest: Option<WallClockOffset>,
     /// The time of the last operation in the log, and when this member first saw it there. The operation is at least that old.
     last_operation: (UnixMicros, MonotonicTime),
-    in_term: InTerm,
+    in_term: TermClockSamples,
 }
 
 /// The clocks that a candidate or leader has heard in one term.
 #[derive(Debug, Default)]
-struct InTerm {
+struct TermClockSamples {
     term: Term,
-    others: BTreeMap<MemberId, Offset>,
-    medians: Option<Medians>,
+    others: BTreeMap<MemberId, WallClockOffset>,
+    medians: Option<QuorumClockMedians>,
     /// When to compute `medians` again.
     due: MonotonicTime,
-    jump: Option<Jump>,
+    jump: Option<ClockJump>,
 }
 
-impl Clocks {
+impl ClusterClocks {
     /// This member's clocks, as its messages carry them.
     pub(crate) fn report(&self, now: MonotonicTime) -> Option<WallClock> {
         Some(WallClock {
@@ -124,23 +124,23 @@ impl Clocks {
         }
     }
 
-    fn read(&mut self, now: MonotonicTime, wall_clock: UnixMicros) -> Offset {
-        let offset = Offset::of(wall_clock, now);
+    fn read(&mut self, now: MonotonicTime, wall_clock: UnixMicros) -> WallClockOffset {
+        let offset = WallClockOffset::of(wall_clock, now);
         self.slowest = Some(self.slowest.map_or(offset, |slowest| slowest.min(offset)));
         offset
     }
 
-    fn enter(&mut self, term: Term) {
+    fn enter_term(&mut self, term: Term) {
         if self.in_term.term != term {
-            self.in_term = InTerm {
+            self.in_term = TermClockSamples {
                 term,
-                ..InTerm::default()
+                ..TermClockSamples::default()
             };
         }
     }
 
     /// Moves the trusted clock to the medians, unless that is a jump that has not lasted.
-    fn follow(&mut self, now: MonotonicTime, medians: Medians) {
+    fn follow(&mut self, now: MonotonicTime, medians: QuorumClockMedians) {
         let earlier = self.in_term.jump.take();
         let Some(trusted) = self.trusted else {
             let agree = medians.lower.distance(medians.upper) <= DISAGREEMENT_MAX;
@@ -159,12 +159,12 @@ impl Clocks {
         if size <= STEP_MAX || now - since >= size.min(JUMP_WAIT_MAX) {
             self.trusted = Some(to);
         } else {
-            self.in_term.jump = Some(Jump { to, since });
+            self.in_term.jump = Some(ClockJump { to, since });
         }
     }
 
     /// The clock that gives operations their time. It is never behind the time of the last operation in the log.
-    fn of_log(&self, now: MonotonicTime, medians: Medians) -> Offset {
+    fn log_clock(&self, now: MonotonicTime, medians: QuorumClockMedians) -> WallClockOffset {
         let trusted = self.trusted.unwrap_or(medians.lower);
         // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.
         let earliest = trusted.min(medians.upper);
@@ -174,17 +174,17 @@ impl Clocks {
             return earliest;
         }
         let seen_at = seen_at.min(now);
-        let continued = Offset::of(time, seen_at);
-        let slowed = Offset(continued.0 - i128::from(now.0 - seen_at.0) / SLOWDOWN);
+        let continued = WallClockOffset::of(time, seen_at);
+        let slowed = WallClockOffset(continued.0 - i128::from(now.0 - seen_at.0) / SLOWDOWN);
         continued.clamp(earliest, latest).max(slowed)
     }
 
-    /// Takes this member's wall clock.
+    /// Records this member's wall clock.
     pub(crate) fn set_own(&mut self, now: MonotonicTime, wall_clock: UnixMicros) {
         self.own = Some(self.read(now, wall_clock));
     }
 
-    /// How far a member's wall clock was ahead of the own clock in that term, in microseconds.
+    /// How far a member's wall clock was ahead of the local clock in that term, in microseconds.
     pub(crate) fn offset_of(&self, member: MemberId, term: Term) -> Option<i64> {
         let theirs = self
             .in_term
@@ -197,15 +197,15 @@ impl Clocks {
     /// How far the time of the next operation is ahead of the wall clocks of the quorum of that term, in microseconds.
     pub(crate) fn offset_of_log(&self, now: MonotonicTime, term: Term) -> Option<i64> {
         let medians = self.in_term.medians.filter(|_| self.in_term.term == term)?;
-        let of_log = self.of_log(now, medians);
+        let of_log = self.log_clock(now, medians);
         Some(of_log.micros_ahead_of(medians.nearest_to(of_log)))
     }
 
-    /// Takes the clocks in a message. `term` and `leader` are those of the receiver.
-    pub(crate) fn heard(
+    /// Records the clocks in a message. `term` and `leader` are those of the receiver.
+    pub(crate) fn observe_message(
         &mut self,
         now: MonotonicTime,
-        message: &Message,
+        message: &ReplicaMessage,
         term: Term,
         leader: Option<MemberId>,
     ) {
@@ -214,14 +214,14 @@ impl Clocks {
         };
         let theirs = self.read(now, heard.own);
         if message.term == term && leader.is_none_or(|leader| leader == message.to) {
-            self.enter(term);
+            self.enter_term(term);
             self.in_term.others.insert(message.from, theirs);
         }
         let Some(trusted) = heard.trusted else { return };
         match message.body {
-            Body::AppendEntries(_) => self.trusted = Some(self.read(now, trusted)),
+            ReplicaMessageBody::AppendEntries(_) => self.trusted = Some(self.read(now, trusted)),
             // A voter's copy of the trusted clock is behind by the delay of its messages, so the copy that is furthest ahead is the best.
-            Body::Vote { .. } => {
+            ReplicaMessageBody::Vote { .. } => {
                 let trusted = self.read(now, trusted);
                 self.trusted = self.trusted.max(Some(trusted));
             }
@@ -235,7 +235,7 @@ impl Clocks {
         now: MonotonicTime,
         leader: MemberId,
         term: Term,
-        log: &Log,
+        log: &ReplicaLog,
     ) -> UnixMicros {
         let last = log.replicated_state().time;
         self.observe_log(now, last);
@@ -247,12 +247,12 @@ impl Clocks {
         plant!(planted, TimeGoesBack, return medians.lower.at(now));
         plant!(planted, JumpFollowed, return medians.lower.at(now).max(last));
         plant!(planted, OwnClockTrusted, return medians.lower.at(now).max(last));
-        self.of_log(now, medians).at(now)
+        self.log_clock(now, medians).at(now)
     }
 
     /// Computes the medians if that is due. `leader` is this member.
-    pub(crate) fn estimate(&mut self, now: MonotonicTime, leader: MemberId, term: Term, log: &Log) {
-        self.enter(term);
+    pub(crate) fn estimate(&mut self, now: MonotonicTime, leader: MemberId, term: Term, log: &ReplicaLog) {
+        self.enter_term(term);
         if now < self.in_term.due {
             return;
         }
@@ -265,7 +265,7 @@ impl Clocks {
     }
 
     /// The medians of the voters' clocks; `None` until a quorum was heard.
-    fn medians(&self, leader: MemberId, log: &Log) -> Option<Medians> {
+    fn medians(&self, leader: MemberId, log: &ReplicaLog) -> Option<QuorumClockMedians> {
         let own = self.own;
         let clock_of = |id| {
             plant!(log.state().planted, OwnClockTrusted, return own);
@@ -278,17 +278,17 @@ impl Clocks {
         if !log.configuration().is_quorum(|id| clock_of(id).is_some()) {
             return None;
         }
-        let mut heard: Vec<Offset> = log
+        let mut heard: Vec<WallClockOffset> = log
             .configuration()
             .voters()
             .filter_map(|voter| clock_of(voter.id))
             .collect();
         heard.sort_unstable();
-        let without_delay = |median: Offset| {
+        let without_delay = |median: WallClockOffset| {
             own.filter(|own| (0..DELAY_MAX_MICROS).contains(&(own.0 - median.0)))
                 .unwrap_or(median)
         };
-        Some(Medians {
+        Some(QuorumClockMedians {
             lower: without_delay(*heard.get(heard.len().checked_sub(1)? / 2)?),
             upper: without_delay(*heard.get(heard.len() / 2)?),
         })

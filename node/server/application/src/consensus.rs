@@ -3,22 +3,22 @@
 use raftlog_raft::{effect, log, message};
 use raftlog_time::UnixMicros;
 
-use crate::entry::Entry;
-use crate::log_state::LogState;
-use crate::proposal::ClientEffect;
+use crate::entry::LogEntry;
+use crate::log_state::ReplicaLogState;
+use crate::proposal::ProposalEffect;
 
 /// The log of a member.
-pub type Log = log::Log<LogState>;
+pub type ReplicaLog = log::Log<ReplicaLogState>;
 /// A message between members. Its attachment is the sender's wall clock when it sent the message.
-pub type Message = message::Message<Entry, WallClock>;
-/// The request or response in a [`Message`].
-pub type Body = message::Body<Entry>;
+pub type ReplicaMessage = message::Message<LogEntry, WallClock>;
+/// The request or response in a [`ReplicaMessage`].
+pub type ReplicaMessageBody = message::Body<LogEntry>;
 /// A leader's request to append entries.
-pub type AppendEntries = message::AppendEntries<Entry>;
+pub type ReplicaAppendEntries = message::AppendEntries<LogEntry>;
 /// An action for the runtime.
-pub type Effect = effect::Effect<Entry, WallClock, ClientEffect>;
+pub type ReplicaEffect = effect::Effect<LogEntry, WallClock, ProposalEffect>;
 /// A write to disk.
-pub type Persist = effect::Persist<Entry>;
+pub type ReplicaPersistRequest = effect::Persist<LogEntry>;
 
 /// The time of day according to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,61 +10,61 @@ use bytes::{BufMut, Bytes};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use crate::codec::{DecodeError, get_u64};
+use crate::codec::{LogDecodeError, get_u64};
 
 /// The limit on keys is this multiple of the limit on sessions, so 500,000 in binaries. Tests lower both limits together.
 pub const KEYS_PER_SESSION: usize = 5;
 /// A key is forgotten at this age.
 pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
-/// No key is evicted before this age: a leader refuses new keys instead.
+/// No key is evicted before this age: a leader rejects new keys instead.
 pub const KEY_AGE_MIN: Duration = Duration::from_mins(1);
 /// A leader divides [`KEY_AGE_MIN`] into this many steps, and holds back space for new keys in each.
 const STEPS: u32 = 600;
 /// The table is divided by this to give the part that is held back. The other half takes a burst at once.
 const HELD_BACK_DIVISOR: usize = 2;
-/// The length of a step: a leader that has refused a new key has space again after this time.
+/// The length of a step: a leader that has rejected a new key has space again after this time.
 pub const KEY_STEP: Duration = KEY_AGE_MIN.checked_div(STEPS).expect("there are steps");
 
 /// 128 bits of a cryptographic hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Digest(pub [u64; 2]);
+pub struct KeyDigest(pub [u64; 2]);
 
 /// The idempotency key of a submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyStamp {
+pub struct IdempotencyKeyStamp {
     /// Hash of the key and of the client's identity.
-    pub key: Digest,
+    pub key: KeyDigest,
     /// Hash of the data, subjects and headers. Entries from feature level 5 on have the hash without trace contexts.
-    pub content: Digest,
+    pub content: KeyDigest,
 }
 
-impl KeyStamp {
+impl IdempotencyKeyStamp {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         for half in [self.key.0, self.content.0].as_flattened() {
             out.put_u64_le(*half);
         }
     }
 
-    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
         Ok(Self {
-            key: Digest([get_u64(from)?, get_u64(from)?]),
-            content: Digest([get_u64(from)?, get_u64(from)?]),
+            key: KeyDigest([get_u64(from)?, get_u64(from)?]),
+            content: KeyDigest([get_u64(from)?, get_u64(from)?]),
         })
     }
 }
 
 /// The submission that used a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyUse {
+pub struct IdempotencyKeyUse {
     /// Its key and content.
-    pub stamp: KeyStamp,
+    pub stamp: IdempotencyKeyStamp,
     /// The index of its first operation.
     pub first: OperationIndex,
     /// Its time.
     pub time: UnixMicros,
 }
 
-impl KeyUse {
+impl IdempotencyKeyUse {
     /// Whether the key is younger than `KEY_AGE_MAX` at `time`. A submission makes the table forget the keys that are not alive at its
     /// time.
     pub fn is_alive(&self, time: UnixMicros) -> bool {
@@ -74,39 +74,39 @@ impl KeyUse {
 
 /// All keys of a cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Keys {
+pub struct IdempotencyKeyTable {
     /// In the order of the log, so that indexes ascend and times never go back.
-    uses: VecDeque<KeyUse>,
+    uses: VecDeque<IdempotencyKeyUse>,
     /// The number of each use, which counts from `first_number` and wraps. It has exactly the keys of `uses`.
-    numbers: BTreeMap<Digest, u32>,
+    numbers: BTreeMap<KeyDigest, u32>,
     first_number: u32,
 }
 
 /// Only `uses` is compared, because the other fields follow from it.
-impl PartialEq for Keys {
+impl PartialEq for IdempotencyKeyTable {
     fn eq(&self, other: &Self) -> bool {
         self.uses == other.uses
     }
 }
 
-impl Eq for Keys {}
+impl Eq for IdempotencyKeyTable {}
 
-/// The undo record of one [`Keys::apply`].
+/// The undo record of one [`IdempotencyKeyTable::apply`].
 #[derive(Debug)]
-pub(crate) struct Undo {
+pub(crate) struct KeyTableUndo {
     /// Oldest first.
-    forgotten: Vec<KeyUse>,
+    forgotten: Vec<IdempotencyKeyUse>,
     has_inserted: bool,
 }
 
-impl Undo {
+impl KeyTableUndo {
     /// The keys that the change has removed, oldest first.
-    pub(crate) fn forgotten(&self) -> &[KeyUse] {
+    pub(crate) fn forgotten(&self) -> &[IdempotencyKeyUse] {
         &self.forgotten
     }
 }
 
-impl Keys {
+impl IdempotencyKeyTable {
     /// Number of keys.
     pub fn len(&self) -> usize {
         self.uses.len()
@@ -127,18 +127,18 @@ impl Keys {
         self.uses.front().map(|oldest| oldest.first)
     }
 
-    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](KeyUse::is_alive).
-    pub fn get(&self, key: Digest) -> Option<&KeyUse> {
+    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](IdempotencyKeyUse::is_alive).
+    pub fn get(&self, key: KeyDigest) -> Option<&IdempotencyKeyUse> {
         let at = self.numbers.get(&key)?.wrapping_sub(self.first_number);
         self.uses.get(at as usize)
     }
 
-    /// Whether a leader accepts a new key at `time`. This is no rule of the replicated state.
+    /// Whether a leader accepts a new key at `time`. Only the leader checks this: it is not a rule of the replicated state.
     ///
     /// The new key must evict no key that is younger than [`KEY_AGE_MIN`]. A burst that used up all that space would stop every client
     /// until its keys are old. So half of the table is held back, in equal shares for the steps to come: the keys of the last `step` steps
-    /// leave one share free for each of the other steps. That refuses neither a burst of half the table, nor an even rate that the table
-    /// can hold. The answer depends on the table alone, so a new leader continues at the same pace.
+    /// leave one share free for each of the other steps. That rejects neither a burst of half the table, nor an even rate that the table
+    /// can hold. The result depends on the table alone, so a new leader continues at the same pace.
     pub(crate) fn has_space(&self, time: UnixMicros, limit: usize) -> bool {
         let share = limit / HELD_BACK_DIVISOR / STEPS as usize;
         let mut step = 1;
@@ -163,9 +163,9 @@ impl Keys {
     pub(crate) fn apply(
         &mut self,
         time: UnixMicros,
-        used: Option<KeyUse>,
+        used: Option<IdempotencyKeyUse>,
         limit: usize,
-    ) -> Option<Box<Undo>> {
+    ) -> Option<Box<KeyTableUndo>> {
         let mut forgotten = Vec::new();
         while self.uses.front().is_some_and(|oldest| !oldest.is_alive(time)) {
             forgotten.extend(self.pop_oldest());
@@ -180,7 +180,7 @@ impl Keys {
         }
         let has_inserted = used.is_some();
         (has_inserted || !forgotten.is_empty()).then(|| {
-            Box::new(Undo {
+            Box::new(KeyTableUndo {
                 forgotten,
                 has_inserted,
             })
@@ -188,7 +188,7 @@ impl Keys {
     }
 
     /// Undoes the latest change that has not been undone.
-    pub(crate) fn revert(&mut self, undo: &Undo) {
+    pub(crate) fn revert(&mut self, undo: &KeyTableUndo) {
         if let Some(used) = self.uses.pop_back_if(|_| undo.has_inserted) {
             self.numbers.remove(&used.stamp.key);
         }
@@ -199,14 +199,14 @@ impl Keys {
         }
     }
 
-    fn push(&mut self, used: KeyUse) {
+    fn push(&mut self, used: IdempotencyKeyUse) {
         let at = u32::try_from(self.len()).expect("keys are bounded");
         self.numbers
             .insert(used.stamp.key, self.first_number.wrapping_add(at));
         self.uses.push_back(used);
     }
 
-    fn pop_oldest(&mut self) -> Option<KeyUse> {
+    fn pop_oldest(&mut self) -> Option<IdempotencyKeyUse> {
         let oldest = self.uses.pop_front()?;
         self.numbers.remove(&oldest.stamp.key);
         self.first_number = self.first_number.wrapping_add(1);
@@ -234,9 +234,9 @@ impl Keys {
         &mut self,
         from: &mut Bytes,
         (last_index, last_time): (OperationIndex, UnixMicros),
-    ) -> Result<(), DecodeError> {
-        let used = KeyUse {
-            stamp: KeyStamp::decode(from)?,
+    ) -> Result<(), LogDecodeError> {
+        let used = IdempotencyKeyUse {
+            stamp: IdempotencyKeyStamp::decode(from)?,
             first: OperationIndex(get_u64(from)?),
             time: UnixMicros(get_u64(from)?),
         };
@@ -248,7 +248,7 @@ impl Keys {
         let is_in_order =
             index < used.first && used.first <= last_index && (time..=last_time).contains(&used.time);
         if !is_in_order || self.numbers.contains_key(&used.stamp.key) {
-            return Err(DecodeError::Field("idempotency key"));
+            return Err(LogDecodeError::Field("idempotency key"));
         }
         self.push(used);
         Ok(())
@@ -264,11 +264,11 @@ mod tests {
     const LIMIT: usize = 3;
     const MINUTE: u64 = 60_000_000;
 
-    fn used(key: u64, first: u64, minute: u64) -> KeyUse {
-        KeyUse {
-            stamp: KeyStamp {
-                key: Digest([key, 0]),
-                content: Digest([0, 0]),
+    fn used(key: u64, first: u64, minute: u64) -> IdempotencyKeyUse {
+        IdempotencyKeyUse {
+            stamp: IdempotencyKeyStamp {
+                key: KeyDigest([key, 0]),
+                content: KeyDigest([0, 0]),
             },
             first: OperationIndex(first),
             time: UnixMicros(minute * MINUTE),
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_key_stays_for_a_minute_and_at_most_for_a_day() {
-        let mut keys = Keys::default();
+        let mut keys = IdempotencyKeyTable::default();
         for key in 1..=3 {
             keys.apply(UnixMicros(MINUTE), Some(used(key, key, 1)), LIMIT);
         }
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(has_space, [false, true]);
         let end = (24 * 60 + 1) * MINUTE;
         let is_known =
-            [end - 1, end].map(|time| keys.get(Digest([1, 0])).unwrap().is_alive(UnixMicros(time)));
+            [end - 1, end].map(|time| keys.get(KeyDigest([1, 0])).unwrap().is_alive(UnixMicros(time)));
         assert_eq!(is_known, [true, false]);
         keys.apply(UnixMicros(end), None, LIMIT);
         assert!(keys.is_empty());
@@ -296,7 +296,7 @@ mod tests {
 
     /// Offers so many new keys at the beginning of each step, and returns how many are accepted in each.
     fn accepted(offers: impl IntoIterator<Item = usize>) -> Vec<usize> {
-        let mut keys = Keys::default();
+        let mut keys = IdempotencyKeyTable::default();
         let mut count = 0;
         let mut accepted = Vec::new();
         for (offered, step) in offers.into_iter().zip(0..) {
@@ -305,7 +305,7 @@ mod tests {
             while taken < offered && keys.has_space(time, PACED_LIMIT) {
                 taken += 1;
                 count += 1;
-                let used = KeyUse {
+                let used = IdempotencyKeyUse {
                     time,
                     ..used(count, count, 0)
                 };
@@ -345,7 +345,7 @@ mod tests {
     proptest! {
         #[test]
         fn every_change_is_undone_and_every_state_is_decoded(steps in prop::collection::vec((0..6u64, 0..900u64), 1..30)) {
-            let mut keys = Keys::default();
+            let mut keys = IdempotencyKeyTable::default();
             let mut minute = 0;
             let mut history = Vec::new();
             for ((key, later), first) in steps.into_iter().zip(1..) {
@@ -355,7 +355,7 @@ mod tests {
                 history.push((before, keys.apply(used.time, Some(used), LIMIT)));
                 prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key).is_some_and(|found| found.is_alive(used.time)));
                 let mut bytes = Vec::new();
-                let mut decoded = Keys::default();
+                let mut decoded = IdempotencyKeyTable::default();
                 keys.encode_after(0, usize::MAX, &mut bytes);
                 let mut from = Bytes::from(bytes);
                 while !from.is_empty() {

@@ -1,36 +1,36 @@
 //! The meaning of the entries of the Raft log, and the rules by which a leader appends them. This crate is as pure as `raftlog-raft`, whose
-//! [`Application`](raftlog_raft::Application) it is.
+//! [`RaftApplication`](raftlog_raft::Application) it is.
 //!
 //! - [`entry`] has the kinds of entries. The [replicated state](replicated_state) is a function of them alone: [sessions](session),
 //!   idempotency [keys], the [parked] set, the [table] of consumers, time and hashes. A rule that changes it waits for a
 //!   [feature level](raftlog_raft::feature).
-//! - [`Replica`] is the consensus of one member together with this application. Whatever a client wants in the log is a
-//!   [`Request`](proposal::Request) to [`Replica::submit`]. The leader adds ticks, [outputs], execution marks and checkpoints of its own.
+//! - [`RaftReplica`] is the consensus of one member together with this application. Whatever a client wants in the log is a
+//!   [`ProposalBatch`](proposal::ProposalBatch) to [`RaftReplica::submit`]. The leader adds ticks, [outputs], execution marks and checkpoints of its own.
 //!
 //! # Example
 //!
 //! ```
 //! use std::time::Duration;
-//! use raftlog_application::consensus::{Effect, Log};
-//! use raftlog_application::{Replica, replicated_state::ReplicatedState};
-//! use raftlog_raft::{Config, durability::HardState, ids::{LogIndex, MemberId}};
-//! use raftlog_raft::membership::{Configuration, Member};
-//! use raftlog_time::Time;
+//! use raftlog_application::consensus::{ReplicaEffect, ReplicaLog};
+//! use raftlog_application::{RaftReplica, replicated_state::ReplicatedState};
+//! use raftlog_raft::{RaftConfig, durability::HardState, ids::{LogIndex, MemberId}};
+//! use raftlog_raft::membership::{MembershipConfig, RaftMember};
+//! use raftlog_time::MonotonicTime;
 //! use rand::SeedableRng;
 //!
 //! let id = MemberId::new(1).unwrap();
 //! let address = "node1:5001".to_owned();
-//! let member = Member { id, node: 1, peer_address: address.clone(), client_address: address, voter: true };
-//! let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member]));
-//! let log = Log::new(replicated_state, 1 << 20);
+//! let member = RaftMember { id, node: 1, peer_address: address.clone(), client_address: address, voter: true };
+//! let replicated_state = ReplicatedState::new(MembershipConfig::new(LogIndex(0), vec![member]));
+//! let log = ReplicaLog::new(replicated_state, 1 << 20);
 //! let random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
-//! let mut raft = Replica::new(Config::new(id), HardState::default(), log, random, Time(0));
+//! let mut raft = RaftReplica::new(RaftConfig::new(id), HardState::default(), log, random, MonotonicTime(0));
 //!
 //! // After its election timeout, the only voter elects itself once its vote is on disk.
 //! let now = raft.deadline();
 //! raft.tick(now);
 //! let persist = raft.flush(now).into_iter().find_map(|effect| match effect {
-//!     Effect::Persist(persist) => Some(persist),
+//!     ReplicaEffect::Persist(persist) => Some(persist),
 //!     _ => None,
 //! });
 //! raft.persisted(now + Duration::from_millis(1), persist.unwrap().ticket);
@@ -50,8 +50,8 @@ pub mod proposal;
 mod replica;
 pub mod replicated_state;
 pub mod restored;
+mod retained_keys;
 pub mod session;
-mod spared_keys;
 mod subjects;
 pub mod table;
 #[cfg(test)]
@@ -59,4 +59,4 @@ mod tests;
 mod workers;
 
 pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
-pub use replica::{Hooks, Replica, SUBJECTS_MAX, TICK_SUBJECT, Wake};
+pub use replica::{ConsensusCallbacks, RaftReplica, SUBJECTS_MAX, TICK_SUBJECT, TimerWakeOutcome};

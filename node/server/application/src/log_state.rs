@@ -12,33 +12,33 @@ use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use crate::entry::{Entry, Payload, SessionStamp};
-use crate::keys::{Digest, KeyUse};
+use crate::entry::{LogEntry, Payload, SessionStamp};
+use crate::keys::{IdempotencyKeyUse, KeyDigest};
 use crate::parked::ParkedSet;
-use crate::replicated_state::{Mismatch, ReplicatedState, Undo};
-use crate::session::{self, OlderAnswers, Verdict};
-use crate::spared_keys::SparedKeys;
-use crate::table::Table;
+use crate::replicated_state::{EntryValidationError, ReplicatedState, ReplicatedStateUndo};
+use crate::retained_keys::RetainedIdempotencyKeys;
+use crate::session::{self, OlderSessionResponses, SequenceStatus};
+use crate::table::ReplicatedTable;
 
 /// The state after the last entry, committed or not.
 #[derive(Debug, Default)]
-pub struct LogState {
+pub struct ReplicaLogState {
     replicated: ReplicatedState,
     /// One undo record for each uncommitted entry, oldest first.
-    undo: VecDeque<Undo>,
-    older_answers: OlderAnswers,
-    spared_keys: SparedKeys,
+    undo: VecDeque<ReplicatedStateUndo>,
+    older_responses: OlderSessionResponses,
+    retained_keys: RetainedIdempotencyKeys,
     /// Number of sessions that entries have evicted.
     sessions_evicted: u64,
-    /// Number of times that a session has forgotten answers for lack of memory.
-    session_answers_forgotten: u64,
+    /// Number of times that a session has forgotten responses for lack of memory.
+    session_responses_forgotten: u64,
     pub(crate) planted: Planted,
 }
 
-impl State for LogState {
-    type Entry = Entry;
+impl State for ReplicaLogState {
+    type Entry = LogEntry;
     type Replicated = ReplicatedState;
-    type Mismatch = Mismatch;
+    type Mismatch = EntryValidationError;
 
     fn new(replicated: ReplicatedState) -> Self {
         Self {
@@ -55,7 +55,7 @@ impl State for LogState {
         );
         Self {
             sessions_evicted: self.sessions_evicted,
-            session_answers_forgotten: self.session_answers_forgotten,
+            session_responses_forgotten: self.session_responses_forgotten,
             planted: self.planted,
             ..Self::new(replicated)
         }
@@ -65,36 +65,36 @@ impl State for LogState {
     fn start(&mut self, planted: Planted) {
         self.planted = planted;
         self.sessions_evicted = 0;
-        self.session_answers_forgotten = 0;
+        self.session_responses_forgotten = 0;
     }
 
-    fn next_entry(&self, index: LogIndex, term: Term, payload: Payload) -> Entry {
+    fn next_entry(&self, index: LogIndex, term: Term, payload: Payload) -> LogEntry {
         self.replicated.next_entry(index, term, payload)
     }
 
-    fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
+    fn check(&self, entry: &LogEntry) -> Result<(), EntryValidationError> {
         let checked = self.replicated.check(entry);
         plant!(self.planted, TimeGoesBack, {
-            if matches!(checked, Err(Mismatch::Time(_))) {
+            if matches!(checked, Err(EntryValidationError::Time(_))) {
                 return Ok(());
             }
         });
         checked
     }
 
-    fn apply(&mut self, entry: &Entry) {
+    fn apply(&mut self, entry: &LogEntry) {
         let undo = self.replicated.apply(entry);
         if let Some(change) = &undo.session {
-            self.older_answers.applied(entry.log_index, change);
+            self.older_responses.applied(entry.log_index, change);
             self.sessions_evicted += u64::from(change.has_evicted());
         }
         if let Some(change) = &undo.keys {
             let state = &self.replicated;
-            self.spared_keys
+            self.retained_keys
                 .applied(change.forgotten(), &state.keys, state.keys_max());
         }
         if undo.recovered.is_some() {
-            self.older_answers.clear();
+            self.older_responses.clear();
         }
         self.undo.push_back(undo);
     }
@@ -119,18 +119,18 @@ impl State for LogState {
             undo.feature_level = self.replicated.feature_level
         );
         if let Some(change) = &undo.session {
-            self.older_answers.reverted(change);
+            self.older_responses.reverted(change);
         }
         self.replicated.revert(undo);
-        self.spared_keys
+        self.retained_keys
             .reverted(self.replicated.operation_index, &self.replicated.keys);
     }
 
     fn commit(&mut self, count: usize, through: LogIndex) {
         self.undo.drain(..count);
-        while let Some(client_id) = self.replicated.sessions.forget_answers(through) {
-            self.older_answers.remove(&client_id);
-            self.session_answers_forgotten += 1;
+        while let Some(client_id) = self.replicated.sessions.forget_responses(through) {
+            self.older_responses.remove(&client_id);
+            self.session_responses_forgotten += 1;
         }
     }
 
@@ -177,41 +177,41 @@ impl State for LogState {
     }
 }
 
-impl LogState {
-    /// Whether to append an operation with that stamp. The answer takes the whole log into account, as far as this member
-    /// knows it: an operation may arrive so late that its session has forgotten whether it was appended.
-    pub fn verdict(&self, stamp: &SessionStamp) -> Verdict {
-        match self.replicated.sessions.verdict(stamp) {
-            Verdict::Forgotten if !session::acknowledges_own_sequence(stamp) => {
-                self.older_answers.verdict(stamp)
+impl ReplicaLogState {
+    /// Whether to append an operation with that stamp. The result takes the whole log into account, as far as this member knows it: an
+    /// operation may arrive so late that its session has forgotten whether it was appended.
+    pub fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
+        match self.replicated.sessions.sequence_status(stamp) {
+            SequenceStatus::Forgotten if !session::acknowledges_own_sequence(stamp) => {
+                self.older_responses.sequence_status(stamp)
             }
             verdict => verdict,
         }
     }
 
-    /// The use of a key that a submission at `time` would repeat. The time of the log may have jumped ahead. So a key that has expired at
-    /// `time` still counts if it is alive both at `slowest`, the time by the slowest clock, and by the monotonic clock.
+    /// The use of a key that a submission at `time` would repeat. The log time may have jumped ahead. So a key that has expired at `time`
+    /// still counts if it is alive both at `slowest`, the time by the slowest clock, and by the monotonic clock.
     pub(crate) fn key_use(
         &self,
-        key: Digest,
+        key: KeyDigest,
         time: UnixMicros,
         slowest: Option<UnixMicros>,
-    ) -> Option<KeyUse> {
+    ) -> Option<IdempotencyKeyUse> {
         let in_table = self.replicated.keys.get(key);
-        let used = in_table.or_else(|| self.spared_keys.get(key))?;
+        let used = in_table.or_else(|| self.retained_keys.get(key))?;
         let is_young =
-            self.spared_keys.is_young(used) && slowest.is_some_and(|slowest| used.is_alive(slowest));
+            self.retained_keys.is_young(used) && slowest.is_some_and(|slowest| used.is_alive(slowest));
         (is_young || used.is_alive(time)).then_some(*used)
     }
 
     /// Number of keys that this member keeps although the replicated state has forgotten them.
-    pub fn spared_keys(&self) -> usize {
-        self.spared_keys.len()
+    pub fn retained_keys(&self) -> usize {
+        self.retained_keys.len()
     }
 
     /// Approximate memory that sessions take, in bytes.
     pub fn session_bytes(&self) -> usize {
-        self.replicated.sessions.bytes() + self.older_answers.bytes()
+        self.replicated.sessions.bytes() + self.older_responses.bytes()
     }
 
     /// Number of sessions that were evicted.
@@ -219,9 +219,9 @@ impl LogState {
         self.sessions_evicted
     }
 
-    /// How often a session has forgotten answers because all sessions together took too much memory.
-    pub fn session_answers_forgotten(&self) -> u64 {
-        self.session_answers_forgotten
+    /// How often a session has forgotten responses because all sessions together took too much memory.
+    pub fn session_responses_forgotten(&self) -> u64 {
+        self.session_responses_forgotten
     }
 
     /// The first operation with attributes, which may be still to come; 0 until their feature level is committed.
@@ -273,7 +273,7 @@ impl LogState {
     }
 
     /// The committed table. It visits all uncommitted entries, and copies only the groups that they change.
-    pub fn committed_table(&self) -> Table {
+    pub fn committed_table(&self) -> ReplicatedTable {
         let mut table = self.replicated.table.clone();
         for changes in self.undo.iter().rev().filter_map(|undo| undo.table.as_deref()) {
             table.apply(changes);
@@ -294,25 +294,25 @@ impl LogState {
 
     /// Lets the keys age by the monotonic clock. The operations through `commit` are committed.
     pub(crate) fn age_keys(&mut self, now: MonotonicTime, commit: OperationIndex) {
-        self.spared_keys.age(now, commit);
+        self.retained_keys.age(now, commit);
     }
 }
 
 /// Other limits on memory, for tests.
 #[cfg(test)]
-impl LogState {
+impl ReplicaLogState {
     /// Lets sessions take any amount of memory, like versions without a limit.
-    pub(crate) fn remember_all_answers(&mut self) {
+    pub(crate) fn remember_all_responses(&mut self) {
         self.replicated.sessions.set_bytes_max(usize::MAX);
     }
 
-    /// Limits the memory for the answers that sessions have forgotten.
-    pub(crate) fn limit_older_answers(&mut self, bytes: usize) {
-        self.older_answers = OlderAnswers::with_limit(bytes);
+    /// Limits the memory for the responses that sessions have forgotten.
+    pub(crate) fn limit_older_responses(&mut self, bytes: usize) {
+        self.older_responses = OlderSessionResponses::with_limit(bytes);
     }
 
-    /// Memory for the answers that sessions have forgotten.
-    pub(crate) fn older_answers_bytes(&self) -> usize {
-        self.older_answers.bytes()
+    /// Memory for the responses that sessions have forgotten.
+    pub(crate) fn older_responses_bytes(&self) -> usize {
+        self.older_responses.bytes()
     }
 }

@@ -1,12 +1,12 @@
 //! Outputs: the operations that a state machine emits. Every member's state machine has the same queue of them, numbered from 1. The
-//! replicated state counts the operations with their [submitter](crate::attributes::Submitter::state_machine), and a leader appends only
+//! replicated state counts the operations with their [submitter](crate::attributes::SubmitterIdentity::state_machine), and a leader appends only
 //! the next number. So the log has each output once and in order, whichever member leads.
 
 use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use crate::attributes::{Envelope, InvalidEnvelope};
+use crate::attributes::{InvalidEnvelope, OperationEnvelope};
 use crate::entry::OPERATION_BYTES_MAX;
 
 /// The subject of the operation that stands for an invalid output, so that later outputs keep their numbers.
@@ -35,11 +35,11 @@ pub fn check(
     subject: &str,
     headers: &BTreeMap<String, String>,
     data: &[u8],
-) -> Result<Envelope, InvalidOutput> {
+) -> Result<OperationEnvelope, InvalidOutput> {
     let headers = headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let envelope = match Envelope::new(subject, headers) {
+    let envelope = match OperationEnvelope::new(subject, headers) {
         Ok(envelope) if !envelope.has_many_headers() => envelope,
         Ok(_) | Err(InvalidEnvelope::HeadersSize) => return Err(InvalidOutput::HeadersSize),
         Err(other) => return Err(other.into()),

@@ -1,7 +1,7 @@
 //! The operations that execution has passed without executing them: those that are parked, and the latest that were dropped or skipped.
 //!
 //! Each replicator keeps such a set on disk. If only the leader's replicator executes, the set is replicated state from feature level 3
-//! on, and the log has its [`Changes`] together with the progress mark. It consists of indexes only: replicators copy the operations from
+//! on, and the log has its [`ParkedSetDelta`] together with the progress mark. It consists of indexes only: replicators copy the operations from
 //! their own logs.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 use raftlog_raft::ids::OperationIndex;
 
-use crate::codec::{DecodeError, get_u8, get_u32, get_u64};
+use crate::codec::{LogDecodeError, get_u8, get_u32, get_u64};
 
 /// The most operations that can be parked. All changes of a set have to fit into one entry.
 pub const PARKED_MAX: usize = 100_000;
@@ -28,7 +28,7 @@ const STATE_BITS: u32 = 3;
 
 /// The state of an operation that was not executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OperationState {
+pub enum ParkedOperationState {
     /// Parked behind an earlier operation of its subject.
     Waiting = 1,
     /// Parked, and retried with backoff.
@@ -41,7 +41,7 @@ pub enum OperationState {
     Skipped = 5,
 }
 
-impl OperationState {
+impl ParkedOperationState {
     const ALL: [Self; 5] = [
         Self::Waiting,
         Self::Retrying,
@@ -57,7 +57,7 @@ impl OperationState {
 }
 
 /// An index with its state; none if the operation leaves the set.
-type Change = (OperationIndex, Option<OperationState>);
+type ParkedSetChange = (OperationIndex, Option<ParkedOperationState>);
 
 /// The operations that execution has passed without executing them, each with its state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -65,22 +65,22 @@ pub struct ParkedSet {
     /// Up to here, an operation that the set does not have may still have been dropped or skipped.
     unknown_through: OperationIndex,
     /// At most [`PARKED_MAX`].
-    parked: BTreeMap<OperationIndex, OperationState>,
+    parked: BTreeMap<OperationIndex, ParkedOperationState>,
     /// Dropped or skipped, at most [`CLOSED_MAX`]. No index is in both maps.
-    closed: BTreeMap<OperationIndex, OperationState>,
+    closed: BTreeMap<OperationIndex, ParkedOperationState>,
 }
 
 /// The difference between two sets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Changes {
+pub struct ParkedSetDelta {
     unknown_through: OperationIndex,
     /// In ascending order.
-    list: Vec<Change>,
+    list: Vec<ParkedSetChange>,
 }
 
 impl ParkedSet {
     /// The state of an operation; `None` if it was executed, or if that is [unknown](Self::unknown_through).
-    pub fn state(&self, index: OperationIndex) -> Option<OperationState> {
+    pub fn state(&self, index: OperationIndex) -> Option<ParkedOperationState> {
         self.parked
             .get(&index)
             .or_else(|| self.closed.get(&index))
@@ -116,12 +116,12 @@ impl ParkedSet {
     pub fn parked_from(
         &self,
         first: OperationIndex,
-    ) -> impl Iterator<Item = (OperationIndex, OperationState)> {
+    ) -> impl Iterator<Item = (OperationIndex, ParkedOperationState)> {
         self.parked.range(first..).map(|(&index, &state)| (index, state))
     }
 
     /// All operations with a state, in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = (OperationIndex, OperationState)> {
+    pub fn iter(&self) -> impl Iterator<Item = (OperationIndex, ParkedOperationState)> {
         let closed = self.closed.iter().map(|(&index, &state)| (index, state));
         join(self.parked_from(OperationIndex(0)), closed)
             .filter_map(|(index, parked, closed)| Some((index, parked.or(closed)?)))
@@ -133,9 +133,9 @@ impl ParkedSet {
         lasts.into_iter().flatten().fold(self.unknown_through, Ord::max)
     }
 
-    /// Gives an operation a state, or removes it. The oldest dropped or skipped operation gives way, and becomes unknown. Returns whether
-    /// the set has changed.
-    pub fn set(&mut self, index: OperationIndex, state: Option<OperationState>) -> bool {
+    /// Gives an operation a state, or removes it. The oldest dropped or skipped operation is evicted if the set is full, and becomes
+    /// unknown. Returns whether the set has changed.
+    pub fn set(&mut self, index: OperationIndex, state: Option<ParkedOperationState>) -> bool {
         let before = self.replace(index, state);
         if self.closed.len() > CLOSED_MAX
             && let Some((oldest, _)) = self.closed.pop_first()
@@ -145,7 +145,11 @@ impl ParkedSet {
         before != state
     }
 
-    fn replace(&mut self, index: OperationIndex, state: Option<OperationState>) -> Option<OperationState> {
+    fn replace(
+        &mut self,
+        index: OperationIndex,
+        state: Option<ParkedOperationState>,
+    ) -> Option<ParkedOperationState> {
         let before = self.parked.remove(&index).or_else(|| self.closed.remove(&index));
         match state {
             Some(state) if state.is_parked() => self.parked.insert(index, state),
@@ -163,18 +167,18 @@ impl ParkedSet {
     }
 
     /// The changes that turn this set into `other`; `None` if both are equal.
-    pub fn changes_to(&self, other: &Self) -> Option<Changes> {
+    pub fn changes_to(&self, other: &Self) -> Option<ParkedSetDelta> {
         let differing = join(self.iter(), other.iter()).filter(|(_, before, after)| before != after);
         let list: Vec<_> = differing.map(|(index, _, after)| (index, after)).collect();
         let unknown_through = other.unknown_through;
-        (!list.is_empty() || unknown_through != self.unknown_through).then_some(Changes {
+        (!list.is_empty() || unknown_through != self.unknown_through).then_some(ParkedSetDelta {
             unknown_through,
             list,
         })
     }
 
     /// Whether the set keeps its limits after these changes, and refers to no operation after `last`.
-    pub fn accepts(&self, changes: &Changes, last: OperationIndex) -> bool {
+    pub fn accepts(&self, changes: &ParkedSetDelta, last: OperationIndex) -> bool {
         let mut counts = [self.closed.len(), self.parked.len()];
         for &(index, state) in &changes.list {
             if let Some(before) = self.state(index) {
@@ -190,9 +194,9 @@ impl ParkedSet {
     }
 
     /// Applies changes that the set [accepts](Self::accepts), and returns those that undo them.
-    pub fn apply(&mut self, changes: &Changes) -> Changes {
+    pub fn apply(&mut self, changes: &ParkedSetDelta) -> ParkedSetDelta {
         let list = changes.list.iter();
-        Changes {
+        ParkedSetDelta {
             list: list
                 .map(|&(index, state)| (index, self.replace(index, state)))
                 .collect(),
@@ -207,11 +211,11 @@ impl ParkedSet {
     }
 
     /// Takes the output of [`ParkedSet::encode`] from the beginning of `from`.
-    pub fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
-        let Changes {
+    pub fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
+        let ParkedSetDelta {
             unknown_through,
             list,
-        } = Changes::decode(from)?;
+        } = ParkedSetDelta::decode(from)?;
         let states = list.iter().filter_map(|&(index, state)| Some((index, state?)));
         let set = Self {
             unknown_through,
@@ -221,16 +225,16 @@ impl ParkedSet {
         let parked = set.parked.len();
         let closed = set.closed.len();
         if parked > PARKED_MAX || closed > CLOSED_MAX || parked + closed != list.len() {
-            return Err(DecodeError::Field("parked set"));
+            return Err(LogDecodeError::Field("parked set"));
         }
         Ok(set)
     }
 }
 
-impl Changes {
+impl ParkedSetDelta {
     /// Approximate size in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
-        self.list.len() * size_of::<Change>()
+        self.list.len() * size_of::<ParkedSetChange>()
     }
 
     /// Appends the encoding: little-endian `unknown_through u64, length u32`, and that many bytes of LEB128 numbers. Each has the
@@ -239,15 +243,15 @@ impl Changes {
         encode(self.unknown_through, self.list.iter().copied(), out);
     }
 
-    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
-        const BAD: DecodeError = DecodeError::Field("changes of the parked set");
+    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
+        const BAD: LogDecodeError = LogDecodeError::Field("changes of the parked set");
         let unknown_through = OperationIndex(get_u64(from)?);
         let length = get_u32(from)? as usize;
         if length > ENCODED_BYTES_MAX {
             return Err(BAD);
         }
         if length > from.len() {
-            return Err(DecodeError::Short);
+            return Err(LogDecodeError::Truncated);
         }
         let mut numbers = from.split_to(length);
         let mut list = Vec::new();
@@ -256,7 +260,7 @@ impl Changes {
             let number = get_number(&mut numbers).ok_or(BAD)?;
             let distance = number >> STATE_BITS;
             let code = number % (1 << STATE_BITS);
-            let state = OperationState::ALL
+            let state = ParkedOperationState::ALL
                 .into_iter()
                 .find(|state| *state as u64 == code);
             index = index.saturating_add(distance);
@@ -274,7 +278,7 @@ impl Changes {
     }
 }
 
-fn encode(unknown_through: OperationIndex, list: impl Iterator<Item = Change>, out: &mut Vec<u8>) {
+fn encode(unknown_through: OperationIndex, list: impl Iterator<Item = ParkedSetChange>, out: &mut Vec<u8>) {
     let mut numbers = Vec::new();
     let mut previous = OperationIndex(0);
     for (index, state) in list {
@@ -306,15 +310,21 @@ fn get_number(from: &mut Bytes) -> Option<u64> {
 
 /// Every index of two ascending lists, with its state in each.
 fn join(
-    first: impl Iterator<Item = (OperationIndex, OperationState)>,
-    second: impl Iterator<Item = (OperationIndex, OperationState)>,
-) -> impl Iterator<Item = (OperationIndex, Option<OperationState>, Option<OperationState>)> {
+    first: impl Iterator<Item = (OperationIndex, ParkedOperationState)>,
+    second: impl Iterator<Item = (OperationIndex, ParkedOperationState)>,
+) -> impl Iterator<
+    Item = (
+        OperationIndex,
+        Option<ParkedOperationState>,
+        Option<ParkedOperationState>,
+    ),
+> {
     let mut first = first.peekable();
     let mut second = second.peekable();
     std::iter::from_fn(move || {
         let heads = [first.peek(), second.peek()];
         let index = heads.into_iter().flatten().map(|(index, _)| *index).min()?;
-        let is_at = |(at, _): &(OperationIndex, OperationState)| *at == index;
+        let is_at = |(at, _): &(OperationIndex, ParkedOperationState)| *at == index;
         let [in_first, in_second] =
             [first.next_if(is_at), second.next_if(is_at)].map(|found| found.map(|(_, state)| state));
         Some((index, in_first, in_second))
@@ -329,7 +339,10 @@ mod tests {
 
     fn sets() -> impl Strategy<Value = ParkedSet> {
         let index = prop_oneof![1..40u64, 1..u64::MAX >> STATE_BITS];
-        let states = prop::collection::vec((index, prop::sample::select(&OperationState::ALL[..])), 0..30);
+        let states = prop::collection::vec(
+            (index, prop::sample::select(&ParkedOperationState::ALL[..])),
+            0..30,
+        );
         (states, 0..40u64).prop_map(|(states, unknown)| {
             let mut set = ParkedSet::default();
             set.forget_through(OperationIndex(unknown));
@@ -340,7 +353,7 @@ mod tests {
         })
     }
 
-    fn filled(state: OperationState, count: usize, distance: u64) -> ParkedSet {
+    fn filled(state: ParkedOperationState, count: usize, distance: u64) -> ParkedSet {
         let mut set = ParkedSet::default();
         for number in 1..=count as u64 {
             set.set(OperationIndex(number * distance), Some(state));
@@ -357,7 +370,7 @@ mod tests {
             };
             let mut bytes = Vec::new();
             changes.encode(&mut bytes);
-            prop_assert_eq!(&Changes::decode(&mut bytes.into()).unwrap(), &changes);
+            prop_assert_eq!(&ParkedSetDelta::decode(&mut bytes.into()).unwrap(), &changes);
             let mut set = before.clone();
             prop_assert!(set.accepts(&changes, before.last().max(after.last())));
             let undo = set.apply(&changes);
@@ -372,7 +385,7 @@ mod tests {
             set.encode(&mut bytes);
             let mut bytes = Bytes::from(bytes);
             for length in 0..bytes.len() {
-                prop_assert_eq!(ParkedSet::decode(&mut bytes.slice(..length)), Err(DecodeError::Short));
+                prop_assert_eq!(ParkedSet::decode(&mut bytes.slice(..length)), Err(LogDecodeError::Truncated));
             }
             prop_assert_eq!(ParkedSet::decode(&mut bytes), Ok(set));
         }
@@ -384,7 +397,7 @@ mod tests {
             let length = u32::try_from(numbers.len()).unwrap().to_le_bytes();
             let mut bytes = Bytes::from([&[0; 8][..], &length, numbers].concat());
             assert!(
-                matches!(Changes::decode(&mut bytes), Err(DecodeError::Field(_))),
+                matches!(ParkedSetDelta::decode(&mut bytes), Err(LogDecodeError::Field(_))),
                 "{numbers:?}"
             );
         }
@@ -392,14 +405,18 @@ mod tests {
 
     #[test]
     fn the_oldest_closed_operations_become_unknown_and_parked_operations_stay() {
-        let mut set = filled(OperationState::Skipped, CLOSED_MAX, 2);
-        set.set(OperationIndex(1), Some(OperationState::GivenUp));
+        let mut set = filled(ParkedOperationState::Skipped, CLOSED_MAX, 2);
+        set.set(OperationIndex(1), Some(ParkedOperationState::GivenUp));
         assert_eq!(set.unknown_through(), OperationIndex(0));
-        set.set(OperationIndex(7), Some(OperationState::Dropped));
+        set.set(OperationIndex(7), Some(ParkedOperationState::Dropped));
         let states = [1, 2, 4].map(|index| set.state(OperationIndex(index)));
         assert_eq!(
             states,
-            [Some(OperationState::GivenUp), None, Some(OperationState::Skipped)]
+            [
+                Some(ParkedOperationState::GivenUp),
+                None,
+                Some(ParkedOperationState::Skipped)
+            ]
         );
         assert_eq!(set.unknown_through(), OperationIndex(2));
     }
@@ -407,10 +424,10 @@ mod tests {
     #[test]
     fn changes_beyond_a_limit_or_the_log_are_not_accepted() {
         let empty = ParkedSet::default();
-        let full = filled(OperationState::Waiting, PARKED_MAX, 2);
+        let full = filled(ParkedOperationState::Waiting, PARKED_MAX, 2);
         let changes = empty.changes_to(&full).unwrap();
         assert!(empty.accepts(&changes, full.last()));
         assert!(!empty.accepts(&changes, full.last() - 1));
-        assert!(!filled(OperationState::Waiting, 1, 1).accepts(&changes, full.last()));
+        assert!(!filled(ParkedOperationState::Waiting, 1, 1).accepts(&changes, full.last()));
     }
 }

@@ -1,4 +1,4 @@
-//! The requests by which clients ask for entries in the log, and the answers to them. Every call of the API that appends is a [`Request`].
+//! The requests by which clients ask for entries in the log, and the responses to them. Every call of the API that appends is a [`ProposalBatch`].
 
 use raftlog_raft::Shortage;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -7,31 +7,31 @@ use raftlog_raft::membership::Leader;
 use raftlog_time::UnixMicros;
 use smallvec::SmallVec;
 
-use crate::attributes::Submitter;
-use crate::entry::{Operation, Operations, SessionStamp};
-use crate::keys::{Digest, KeyStamp};
+use crate::attributes::SubmitterIdentity;
+use crate::entry::{PlainOperation, SessionStamp, SubmissionOperations};
+use crate::keys::{IdempotencyKeyStamp, KeyDigest};
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
 pub const CONDITIONS_MAX: usize = 64;
 
 /// Number of a lookup of subjects.
-pub type LookupId = u64;
+pub type SubjectLookupId = u64;
 /// Number of a stream of requests that must be appended in order.
-pub type StreamId = u64;
+pub type ProposalStreamId = u64;
 
-/// Proposals that are decided in order. Each gets a [`ClientEffect::Answer`].
+/// Proposals that are decided in order. Each gets a [`ProposalEffect::Respond`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Request {
+pub struct ProposalBatch {
     /// The proposals, in order. A single proposal needs no allocation.
     pub proposals: SmallVec<[Proposal; 1]>,
     /// The stream, if any. Once a proposal of a stream is rejected, so are all its later proposals.
-    pub stream: Option<StreamId>,
-    /// Set if the client expects its operations to get a time. Below feature level 3, even plain operations are then refused.
+    pub stream: Option<ProposalStreamId>,
+    /// Set if the client expects its operations to get a time. Below feature level 3, even plain operations are then rejected.
     pub needs_attributes: bool,
 }
 
-impl Request {
+impl ProposalBatch {
     /// A request outside of streams.
     pub fn of(proposals: impl IntoIterator<Item = Proposal>) -> Self {
         Self {
@@ -44,28 +44,28 @@ impl Request {
 /// One entry that a client wants in the log, which is appended as a whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Proposal {
-    /// The number of its answer.
+    /// The request ID, which its response carries.
     pub id: RequestId,
     /// A proposal without operations opens a session.
-    pub operations: Option<Operations>,
+    pub operations: Option<SubmissionOperations>,
     /// At most [`CONDITIONS_MAX`]. All have to hold.
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<AppendCondition>,
     /// Its position in a session, if any.
     pub session: Option<SessionStamp>,
     /// Its idempotency key, if any.
-    pub key: Option<KeyStamp>,
+    pub key: Option<IdempotencyKeyStamp>,
     /// The hash that `key` would have as its content without the trace contexts of the operations. `None` without a key or a context.
-    pub untraced_content: Option<Digest>,
+    pub untraced_content: Option<KeyDigest>,
     /// The client, which operations record from feature level 3 on.
-    pub submitter: Submitter,
+    pub submitter: SubmitterIdentity,
 }
 
 impl Proposal {
     /// A single operation without attributes, from an anonymous client.
-    pub fn plain(id: RequestId, Operation { data, session }: Operation) -> Self {
+    pub fn plain(id: RequestId, PlainOperation { data, session }: PlainOperation) -> Self {
         Self {
             id,
-            operations: Some(Operations::plain(data)),
+            operations: Some(SubmissionOperations::plain(data)),
             session,
             ..Self::default()
         }
@@ -81,7 +81,9 @@ impl Proposal {
 
     /// Whether every feature level has an entry for it.
     pub(crate) fn is_plain(&self) -> bool {
-        self.operations.as_ref().is_none_or(Operations::is_plain)
+        self.operations
+            .as_ref()
+            .is_none_or(SubmissionOperations::is_plain)
             && self.conditions.is_empty()
             && self.key.is_none()
     }
@@ -89,16 +91,16 @@ impl Proposal {
 
 /// Holds if no operation with the subject has an index above `unchanged_since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub struct AppendCondition {
     /// The subject, which is not empty.
     pub subject: String,
     /// With 0, the condition holds only if the subject was never used.
     pub unchanged_since: OperationIndex,
 }
 
-/// A replicator's answer to [`ClientEffect::LookUpSubjects`].
+/// A replicator's response to [`ProposalEffect::LookUpSubjects`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct SubjectLookupResponse {
     /// For each condition, the last operation with its subject if that is above `unchanged_since`; otherwise 0.
     pub last_indexes: Vec<OperationIndex>,
     /// The first operation that was searched. Earlier operations were dropped.
@@ -109,7 +111,7 @@ pub struct Found {
 
 /// A proposal was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedProposal {
     /// Index of the first operation; for a new session, that of the last operation before it.
     pub operation_index: OperationIndex,
     /// Log index of the entry, or the beginning of the log if only a snapshot still holds the entry.
@@ -122,7 +124,7 @@ pub struct Committed {
     pub time: UnixMicros,
 }
 
-impl Committed {
+impl CommittedProposal {
     /// The ID of the session that the entry opened. Only for a proposal that opens a session.
     pub fn session_id(&self) -> String {
         opened_id(self.term, self.log_index)
@@ -132,7 +134,7 @@ impl Committed {
 /// The reason why a proposal was not committed. Only with `LeadershipLost` may it have been appended; with
 /// `SequenceForgotten`, an earlier copy may have been committed long ago.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ProposalRejection {
     /// This member does not lead.
     NotLeader {
         /// The leader, if known.
@@ -180,7 +182,7 @@ pub enum Refusal {
     LeadershipLost,
 }
 
-impl From<Shortage> for Refusal {
+impl From<Shortage> for ProposalRejection {
     fn from(shortage: Shortage) -> Self {
         match shortage {
             Shortage::Disk => Self::DiskFull,
@@ -191,10 +193,10 @@ impl From<Shortage> for Refusal {
 
 /// An action for the runtime on behalf of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientEffect {
+pub enum ProposalEffect {
     /// Respond to a proposal.
-    Answer(RequestId, Result<Committed, Refusal>),
-    /// Read the entry at that log index from disk; then pass it to [`crate::Replica::first_copy_read`].
+    Respond(RequestId, Result<CommittedProposal, ProposalRejection>),
+    /// Read the entry at that log index from disk; then pass it to [`crate::RaftReplica::first_copy_read`].
     ReadFirstCopy {
         /// The proposal that repeats the entry's sequence or key.
         id: RequestId,
@@ -202,21 +204,21 @@ pub enum ClientEffect {
         at: LogIndex,
     },
     /// Ask the replicator for the [`crate::entry::ContentHash`] of a submission that the log no longer has; then pass it to
-    /// [`crate::Replica::first_copy_hashed`].
+    /// [`crate::RaftReplica::first_copy_hashed`].
     HashFirstCopy {
         /// The proposal that repeats the operation's sequence or key.
         id: RequestId,
         /// Index of the operation.
         first: OperationIndex,
     },
-    /// Ask the replicator for the last operations of subjects; then pass its answer, or that there is none in time, to
-    /// [`crate::Replica::subjects_found`].
+    /// Ask the replicator for the last operations of subjects; then pass its response, or that there is none in time, to
+    /// [`crate::RaftReplica::subjects_found`].
     LookUpSubjects {
         /// Number of the lookup.
-        id: LookupId,
+        id: SubjectLookupId,
         /// The search has to reach this operation, which is committed.
         through: OperationIndex,
         /// One for each subject. Operations that are not above `unchanged_since` do not matter.
-        conditions: Vec<Condition>,
+        conditions: Vec<AppendCondition>,
     },
 }

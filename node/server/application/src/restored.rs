@@ -12,7 +12,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use crate::entry::{Payload, SessionStamp};
 use crate::replicated_state::ReplicatedState;
 use crate::session::owner;
-use crate::table::{Change, Changes, Group, Table};
+use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
 
 /// The ID of the reserved session. No client can use it.
 const SESSION: &str = owner::SEPARATOR;
@@ -52,15 +52,17 @@ impl ReplicatedState {
     }
 
     /// The next entries, after which the log has feature level 4 or higher, and exactly that table.
-    pub fn payloads_for_table(&self, table: &Table) -> Vec<Payload> {
+    pub fn payloads_for_table(&self, table: &ReplicatedTable) -> Vec<Payload> {
         let level = FeatureLevel::CONSUMERS;
         let raise = (self.feature_level < level).then_some(Payload::FeatureLevel(level));
         if self.table == *table {
             return raise.into_iter().collect();
         }
-        let removals = (self.table.groups()).map(|(name, _)| Change::replacing(name, &Group::new()));
+        let removals =
+            (self.table.groups()).map(|(name, _)| TableGroupChange::replacing(name, &TableGroup::new()));
         let changes = removals.chain(table.groups_after(""));
-        let changes = changes.map(|change| Payload::Table(Arc::new(Changes(vec![change]))));
+        let changes =
+            changes.map(|change| Payload::ConsumerCheckpoint(Arc::new(ReplicatedTableDelta(vec![change]))));
         raise.into_iter().chain(changes).collect()
     }
 }
@@ -71,12 +73,12 @@ mod tests {
     use raftlog_raft::membership::Configuration;
 
     use super::*;
-    use crate::entry::Operation;
+    use crate::entry::PlainOperation;
 
     #[test]
     fn last_restored_operation_is_known_from_the_first_entry_on() {
         let operation = |session| {
-            Payload::Operation(Operation {
+            Payload::Operation(PlainOperation {
                 data: "op".into(),
                 session,
             })

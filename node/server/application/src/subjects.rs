@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use raftlog_raft::ids::OperationIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::attributes::Envelope;
-use crate::consensus::Log;
-use crate::entry::{Entry, Payload};
+use crate::attributes::OperationEnvelope;
+use crate::consensus::ReplicaLog;
+use crate::entry::{LogEntry, Payload};
 
 /// Subjects are kept as hashes, so that their length does not matter. A collision would make a condition fail, never hold.
-type Generation = HashMap<[u8; 16], OperationIndex>;
+type SubjectTableGeneration = HashMap<[u8; 16], OperationIndex>;
 
 /// The table has an older and a newer generation, and each gets an equal share of the limit.
 const GENERATIONS: usize = 2;
@@ -24,15 +24,15 @@ pub(crate) struct SubjectTable {
     /// The table covers every operation above this index. It is committed, so that the replicator can search through it.
     floor: OperationIndex,
     /// The subjects of the operations above `floor`, up to `middle`.
-    older: Generation,
+    older: SubjectTableGeneration,
     middle: OperationIndex,
     /// The subjects of the operations above `middle`.
-    newer: Generation,
+    newer: SubjectTableGeneration,
 }
 
 impl SubjectTable {
     /// The table of the entries in memory, which include all uncommitted entries.
-    pub(crate) fn of(log: &Log) -> Self {
+    pub(crate) fn of(log: &ReplicaLog) -> Self {
         let mut entries = log.recent().peekable();
         let first = entries.peek();
         let floor = first.map_or(log.replicated_state().operation_index, |first| {
@@ -40,9 +40,9 @@ impl SubjectTable {
         });
         let mut table = Self {
             floor,
-            older: Generation::new(),
+            older: SubjectTableGeneration::new(),
             middle: floor,
-            newer: Generation::new(),
+            newer: SubjectTableGeneration::new(),
         };
         entries.for_each(|entry| table.record(entry));
         table
@@ -58,13 +58,13 @@ impl SubjectTable {
     }
 
     /// Takes the next entry of the log.
-    pub(crate) fn record(&mut self, entry: &Entry) {
+    pub(crate) fn record(&mut self, entry: &LogEntry) {
         let Payload::Submission(submission) = &entry.payload else {
             return;
         };
         let before = entry.operation_index - entry.operation_count();
         for ((envelope, _), number) in submission.operations.parts().zip(1..) {
-            let subject = Envelope::subject_of(envelope);
+            let subject = OperationEnvelope::subject_of(envelope);
             if !subject.is_empty() {
                 self.newer.insert(key(subject), before + number);
             }
@@ -79,7 +79,7 @@ impl SubjectTable {
 
     /// Drops the older generation once the newer has half of `subjects_max`. It waits until the older is committed; the limit on
     /// uncommitted entries bounds the table meanwhile.
-    pub(crate) fn evict(&mut self, log: &Log, subjects_max: usize) {
+    pub(crate) fn evict(&mut self, log: &ReplicaLog, subjects_max: usize) {
         if self.newer.len() * GENERATIONS >= subjects_max && self.middle <= log.committed_operations() {
             self.floor = std::mem::replace(&mut self.middle, log.replicated_state().operation_index);
             std::mem::swap(&mut self.older, &mut self.newer);

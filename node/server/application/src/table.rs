@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
 
-use crate::codec::{DecodeError, get_bytes, get_flag, get_text, get_u16, get_u32, put_bytes, put_text};
+use crate::codec::{LogDecodeError, get_bytes, get_flag, get_text, get_u16, get_u32, put_bytes, put_text};
 
-/// Maximum size of the changes in one entry, by [`Change::bytes`]. Every group fits into one entry.
+/// Maximum size of the changes in one entry, by [`TableGroupChange::bytes`]. Every group fits into one entry.
 pub const CHANGES_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of groups.
 pub const GROUPS_MAX: usize = 128;
 
-/// The size of the count with which encoded [`Changes`] begin.
+/// The size of the count with which encoded [`ReplicatedTableDelta`] begin.
 const COUNT_BYTES: usize = size_of::<u16>();
 /// The size of the length before a name, a key or a value.
 const LENGTH_BYTES: usize = size_of::<u16>();
@@ -22,26 +22,26 @@ const LENGTH_BYTES: usize = size_of::<u16>();
 const FLAG_BYTES: usize = size_of::<u8>();
 
 /// The values of a group by their keys. Keys and values are shorter than 64 KiB.
-pub type Group = BTreeMap<Bytes, Bytes>;
+pub type TableGroup = BTreeMap<Bytes, Bytes>;
 
 /// The groups by their names. No group is empty. Clones share the groups that neither changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Table {
-    groups: BTreeMap<Arc<str>, SizedGroup>,
+pub struct ReplicatedTable {
+    groups: BTreeMap<Arc<str>, SizedTableGroup>,
     /// The sum of the bytes of all groups.
     bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct SizedGroup {
-    values: Arc<Group>,
+struct SizedTableGroup {
+    values: Arc<TableGroup>,
     /// The sum of [`value_bytes`].
     bytes: usize,
 }
 
 /// A change of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct TableGroupChange {
     /// The name of the group.
     pub name: Arc<str>,
     /// All earlier values are removed.
@@ -52,11 +52,11 @@ pub struct Change {
 
 /// Changes that take effect together, in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Changes(pub Vec<Change>);
+pub struct ReplicatedTableDelta(pub Vec<TableGroupChange>);
 
-impl Table {
+impl ReplicatedTable {
     /// The groups, by name.
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<Group>)> {
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<TableGroup>)> {
         self.groups.iter().map(|(name, group)| (name, &group.values))
     }
 
@@ -66,32 +66,32 @@ impl Table {
     }
 
     /// The groups whose names come after `after`, each as a change of an empty table. No name is empty.
-    pub fn groups_after(&self, after: &str) -> impl Iterator<Item = Change> {
+    pub fn groups_after(&self, after: &str) -> impl Iterator<Item = TableGroupChange> {
         let later = self.range_after(after);
-        later.map(|(name, group)| Change::replacing(name, &group.values))
+        later.map(|(name, group)| TableGroupChange::replacing(name, &group.values))
     }
 
-    /// As many of [`Table::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
-    pub fn part_after(&self, after: &str, bytes_max: usize) -> (Changes, bool) {
+    /// As many of [`ReplicatedTable::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
+    pub fn part_after(&self, after: &str, bytes_max: usize) -> (ReplicatedTableDelta, bool) {
         let mut part = Vec::new();
         let mut bytes = 0;
         for (name, group) in self.range_after(after) {
             bytes += name_bytes(name) + group.bytes;
             if bytes > bytes_max && !part.is_empty() {
-                return (Changes(part), true);
+                return (ReplicatedTableDelta(part), true);
             }
-            part.push(Change::replacing(name, &group.values));
+            part.push(TableGroupChange::replacing(name, &group.values));
         }
-        (Changes(part), false)
+        (ReplicatedTableDelta(part), false)
     }
 
-    fn range_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &SizedGroup)> {
+    fn range_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &SizedTableGroup)> {
         self.groups
             .range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
     }
 
     /// Whether an entry may have these changes: there is at least one, each names another group, and the table stays within its limits.
-    pub fn accepts(&self, changes: &Changes) -> bool {
+    pub fn accepts(&self, changes: &ReplicatedTableDelta) -> bool {
         let mut names = BTreeSet::new();
         let mut groups = self.groups.len();
         for change in &changes.0 {
@@ -107,21 +107,21 @@ impl Table {
     }
 
     /// Applies changes, and returns those that undo them.
-    pub fn apply(&mut self, changes: &Changes) -> Changes {
+    pub fn apply(&mut self, changes: &ReplicatedTableDelta) -> ReplicatedTableDelta {
         let mut undo: Vec<_> = changes.0.iter().map(|change| self.change(change)).collect();
         undo.reverse();
-        Changes(undo)
+        ReplicatedTableDelta(undo)
     }
 
-    fn change(&mut self, change: &Change) -> Change {
+    fn change(&mut self, change: &TableGroupChange) -> TableGroupChange {
         let before = self.groups.remove(&change.name).unwrap_or_default();
         let bytes = change.bytes_after(Some(&before));
         self.bytes = self.bytes + bytes - before.bytes;
         let mut group = before.values;
         let mut undo = if change.clears {
-            Change::replacing(&change.name, std::mem::take(&mut group).as_ref())
+            TableGroupChange::replacing(&change.name, std::mem::take(&mut group).as_ref())
         } else {
-            Change {
+            TableGroupChange {
                 name: Arc::clone(&change.name),
                 clears: false,
                 values: BTreeMap::new(),
@@ -139,7 +139,7 @@ impl Table {
             }
         }
         if !values.is_empty() {
-            let group = SizedGroup { values: group, bytes };
+            let group = SizedTableGroup { values: group, bytes };
             self.groups.insert(Arc::clone(&change.name), group);
         }
         undo
@@ -147,12 +147,12 @@ impl Table {
 
     /// Appends the groups after `after` as a snapshot has them, until they take `bytes`. Returns the name of the last, if more follow.
     ///
-    /// Each group is `length u32`, and the [`Changes`] that consist of its [`Change::replacing`].
+    /// Each group is `length u32`, and the [`ReplicatedTableDelta`] that consist of its [`TableGroupChange::replacing`].
     pub(crate) fn encode_after(&self, after: &str, bytes: usize, out: &mut Vec<u8>) -> Option<Arc<str>> {
-        let (Changes(part), has_more) = self.part_after(after, bytes);
+        let (ReplicatedTableDelta(part), has_more) = self.part_after(after, bytes);
         let last = part.last().map(|change| Arc::clone(&change.name));
         for change in part {
-            let group = Changes(vec![change]);
+            let group = ReplicatedTableDelta(vec![change]);
             out.put_u32_le(u32::try_from(COUNT_BYTES + group.bytes()).expect("a group is bounded"));
             group.encode(out);
         }
@@ -160,17 +160,17 @@ impl Table {
     }
 
     /// Decodes the next group of a snapshot.
-    pub(crate) fn decode_next(&mut self, from: &mut Bytes) -> Result<(), DecodeError> {
-        const INVALID: DecodeError = DecodeError::Field("group of the table");
+    pub(crate) fn decode_next(&mut self, from: &mut Bytes) -> Result<(), LogDecodeError> {
+        const INVALID: LogDecodeError = LogDecodeError::Field("group of the table");
         let length = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);
         if length > COUNT_BYTES + CHANGES_BYTES_MAX {
             return Err(INVALID);
         }
         if from.len() < length {
-            return Err(DecodeError::Short);
+            return Err(LogDecodeError::Truncated);
         }
         let mut encoded = from.split_to(length);
-        let changes = Changes::decode(&mut encoded).map_err(|_| INVALID)?;
+        let changes = ReplicatedTableDelta::decode(&mut encoded).map_err(|_| INVALID)?;
         let [change] = &changes.0[..] else {
             return Err(INVALID);
         };
@@ -195,9 +195,9 @@ fn value_bytes(key: &Bytes, value: Option<&Bytes>) -> usize {
     LENGTH_BYTES + key.len() + FLAG_BYTES + value.map_or(0, |value| LENGTH_BYTES + value.len())
 }
 
-impl Change {
+impl TableGroupChange {
     /// The change after which the group has exactly these values.
-    pub fn replacing(name: &Arc<str>, group: &Group) -> Self {
+    pub fn replacing(name: &Arc<str>, group: &TableGroup) -> Self {
         let values = group
             .iter()
             .map(|(key, value)| (key.clone(), Some(value.clone())));
@@ -216,7 +216,7 @@ impl Change {
     }
 
     /// The size of the group after this change.
-    fn bytes_after(&self, before: Option<&SizedGroup>) -> usize {
+    fn bytes_after(&self, before: Option<&SizedTableGroup>) -> usize {
         let kept = before.filter(|_| !self.clears);
         let mut bytes = kept.map_or(0, |group| group.bytes);
         for (key, value) in &self.values {
@@ -227,16 +227,18 @@ impl Change {
     }
 }
 
-impl Changes {
-    /// The sum of [`Change::bytes`].
+impl ReplicatedTableDelta {
+    /// The sum of [`TableGroupChange::bytes`].
     pub fn bytes(&self) -> usize {
-        self.0.iter().map(Change::bytes).sum()
+        self.0.iter().map(TableGroupChange::bytes).sum()
     }
 
     /// Approximate size in memory, in bytes.
     pub fn weight(&self) -> usize {
         let values: usize = self.0.iter().map(|change| change.values.len()).sum();
-        self.bytes() + self.0.len() * size_of::<Change>() + values * size_of::<(Bytes, Option<Bytes>)>()
+        self.bytes()
+            + self.0.len() * size_of::<TableGroupChange>()
+            + values * size_of::<(Bytes, Option<Bytes>)>()
     }
 
     /// Appends the encoding: `count u16`, and for each change `name, clears u8, count u32` and its values as `key, is_present u8,
@@ -257,8 +259,8 @@ impl Changes {
         }
     }
 
-    /// Decodes the output of [`Changes::encode`].
-    pub fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
+    /// Decodes the output of [`ReplicatedTableDelta::encode`].
+    pub fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
         let mut changes = Vec::new();
         let length = from.len();
         for _ in 0..get_u16(from)? {
@@ -269,13 +271,13 @@ impl Changes {
                 let key = get_bytes(from)?;
                 let value = get_flag(from, "value flag")?.then(|| get_bytes(from));
                 if values.insert(key, value.transpose()?).is_some() {
-                    return Err(DecodeError::Field("key, which occurs twice"));
+                    return Err(LogDecodeError::Field("key, which occurs twice"));
                 }
             }
-            changes.push(Change { name, clears, values });
+            changes.push(TableGroupChange { name, clears, values });
         }
         if length - from.len() > COUNT_BYTES + CHANGES_BYTES_MAX {
-            return Err(DecodeError::Field("size of the changes"));
+            return Err(LogDecodeError::Field("size of the changes"));
         }
         Ok(Self(changes))
     }
@@ -288,19 +290,19 @@ mod tests {
 
     use super::*;
 
-    fn changes() -> impl Strategy<Value = Changes> {
+    fn changes() -> impl Strategy<Value = ReplicatedTableDelta> {
         let bytes = || vec(0..3_u8, 0..2).prop_map(Bytes::from);
         let values = btree_map(bytes(), proptest::option::of(bytes()), 0..4);
-        let change = ("[ab]", any::<bool>(), values).prop_map(|(name, clears, values)| Change {
+        let change = ("[ab]", any::<bool>(), values).prop_map(|(name, clears, values)| TableGroupChange {
             name: name.into(),
             clears,
             values,
         });
-        vec(change, 0..4).prop_map(Changes)
+        vec(change, 0..4).prop_map(ReplicatedTableDelta)
     }
 
-    fn setting(name: &str, keys: std::ops::Range<u8>, value: Option<&Bytes>) -> Change {
-        Change {
+    fn setting(name: &str, keys: std::ops::Range<u8>, value: Option<&Bytes>) -> TableGroupChange {
+        TableGroupChange {
             name: name.into(),
             clears: false,
             values: keys.map(|key| (vec![key].into(), value.cloned())).collect(),
@@ -311,13 +313,13 @@ mod tests {
     fn table_accepts_changes_within_its_limits() {
         let small = Some(Bytes::from_static(b"v"));
         let large = Some(Bytes::from(vec![0; 60_000]));
-        let mut table = Table::default();
+        let mut table = ReplicatedTable::default();
         let groups = (1..GROUPS_MAX).map(|number| setting(&number.to_string(), 0..1, small.as_ref()));
-        table.apply(&Changes(
+        table.apply(&ReplicatedTableDelta(
             groups.chain([setting("large", 0..17, large.as_ref())]).collect(),
         ));
         let new = || setting("new", 0..1, small.as_ref());
-        let cleared = Change {
+        let cleared = TableGroupChange {
             clears: true,
             ..setting("large", 17..18, large.as_ref())
         };
@@ -348,27 +350,31 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(table.accepts(&Changes(changes)), is_accepted, "{name}");
+            assert_eq!(
+                table.accepts(&ReplicatedTableDelta(changes)),
+                is_accepted,
+                "{name}"
+            );
         }
     }
 
     proptest! {
         #[test]
         fn changes_are_undone_and_survive_their_encoding(first in changes(), second in changes()) {
-            let mut table = Table::default();
+            let mut table = ReplicatedTable::default();
             table.apply(&first);
             let before = table.clone();
             let undo = table.apply(&second);
             prop_assert!(table.groups().all(|(_, group)| !group.is_empty()));
             let names = table.groups().map(|(name, _)| name_bytes(name)).sum::<usize>();
-            prop_assert_eq!(table.bytes() + names, Changes(table.groups_after("").collect()).bytes());
+            prop_assert_eq!(table.bytes() + names, ReplicatedTableDelta(table.groups_after("").collect()).bytes());
             table.apply(&undo);
             prop_assert_eq!(table, before);
 
             let mut encoded = Vec::new();
             second.encode(&mut encoded);
             prop_assert_eq!(encoded.len(), 2 + second.bytes());
-            prop_assert_eq!(Changes::decode(&mut encoded.into()), Ok(second));
+            prop_assert_eq!(ReplicatedTableDelta::decode(&mut encoded.into()), Ok(second));
         }
     }
 }

@@ -9,35 +9,35 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::table::{Change, Changes, Group, Table};
+use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
 
-/// The whole key of the update.
+/// The key of a consumer's pending update.
 const UPDATE: u8 = b'u';
 /// The whole key of the shorter delay that an update has asked for.
 const SHORTENING: u8 = b'r';
 /// The whole key of a consumer's delay. It is a setting, so a new cluster keeps it.
 const DELAY: u8 = b'd';
-/// The whole key of the last erasure that a consumer obeys.
+/// The key of the last erasure that a consumer has applied.
 const ERASURE: u8 = b'e';
 /// The first byte of the key of a lease, which a subject follows.
 const LEASE: u8 = b'l';
-/// The same for the row of a queue.
+/// The first byte of the key of a queue's row.
 const QUEUE: u8 = b'q';
-/// The same for a row with a wait.
+/// The first byte of the key of a row with a wait.
 const WAITING_QUEUE: u8 = b'w';
 /// The size of the fields with which both kinds of rows begin: `next u64, time u64, is_parked u8`.
 const ROW_START_BYTES: usize = 17;
 /// The rest of a row without attempts and error.
 const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
 
-impl Table {
+impl ReplicatedTable {
     /// Whether any consumer has a delay.
     pub fn has_delays(&self) -> bool {
         self.groups().any(|(_, group)| group.contains_key(&[DELAY][..]))
     }
 
     /// Whether every consumer has cleared the errors that may quote data of the erasures up to this index.
-    pub fn obeys_erasures(&self, through: OperationIndex) -> bool {
+    pub fn has_applied_erasures(&self, through: OperationIndex) -> bool {
         self.groups().all(|(_, group)| {
             let value = group.get(&[ERASURE][..]).and_then(|value| value.first_chunk());
             value.map_or(0, |bytes| u64::from_le_bytes(*bytes)) >= through.0
@@ -45,18 +45,18 @@ impl Table {
     }
 
     /// The changes that remove these values; `None` if the table has none. A queue that waits stays open, without its attempts.
-    pub fn changes_to_forget_workers(&self) -> Option<Changes> {
-        let changes = self.groups().map(|(name, group)| Change {
+    pub fn changes_to_forget_workers(&self) -> Option<ReplicatedTableDelta> {
+        let changes = self.groups().map(|(name, group)| TableGroupChange {
             name: Arc::clone(name),
             clears: false,
             values: values_to_forget_workers(group),
         });
         let changes: Vec<_> = changes.filter(|change| !change.values.is_empty()).collect();
-        (!changes.is_empty()).then_some(Changes(changes))
+        (!changes.is_empty()).then_some(ReplicatedTableDelta(changes))
     }
 }
 
-fn values_to_forget_workers(group: &Group) -> BTreeMap<Bytes, Option<Bytes>> {
+fn values_to_forget_workers(group: &TableGroup) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut values = BTreeMap::new();
     for (key, value) in group {
         match (&key[..], value.get(..ROW_START_BYTES)) {

@@ -3,7 +3,7 @@
 mod resident;
 
 use raftlog_application::entry::SessionStamp;
-use raftlog_application::session::{ANSWERS_PER_SESSION_MAX, Sessions};
+use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
 use resident::resident_bytes;
@@ -11,19 +11,19 @@ use resident::resident_bytes;
 /// Number of clients that submit at the same time. The next clients follow when they have finished.
 const AT_ONCE: u64 = 8;
 const FINISHED: u64 = 2_000;
-/// Limit for each client. A map of the same answers takes 34 KiB.
+/// Limit for each client. A map of the same responses takes 34 KiB.
 const BYTES_MAX: usize = 3 << 10;
 
 #[test]
 fn finished_clients_take_little_memory() {
     let before = resident_bytes();
-    let mut sessions = Sessions::default();
+    let mut sessions = SessionTable::default();
     let mut index = OperationIndex(0);
     for first in (0..FINISHED).step_by(usize::try_from(AT_ONCE).unwrap()) {
         let clients: Vec<_> = (first..first + AT_ONCE)
             .map(|client| format!("job-{client}").into())
             .collect();
-        for sequence in 1..=ANSWERS_PER_SESSION_MAX as u64 {
+        for sequence in 1..=RESPONSES_PER_SESSION_MAX as u64 {
             for client_id in &clients {
                 index += 1;
                 let stamp = SessionStamp {

@@ -4,10 +4,10 @@ mod resident;
 
 use std::sync::Arc;
 
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::{Operation, Payload, SessionStamp};
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::{Payload, PlainOperation, SessionStamp};
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::session::{ANSWERS_PER_SESSION_MAX, Sessions};
+use raftlog_application::session::{RESPONSES_PER_SESSION_MAX, SessionTable};
 use raftlog_raft::ids::Term;
 
 use resident::resident_bytes;
@@ -18,25 +18,25 @@ const SESSIONS_MAX: usize = 1_500;
 
 #[test]
 fn finished_clients_reach_a_memory_limit() {
-    let sessions = Sessions::with_limit(SESSIONS_MAX);
+    let sessions = SessionTable::with_limit(SESSIONS_MAX);
     let bytes_max = sessions.bytes_max();
     let replicated_state = ReplicatedState {
         sessions,
         ..ReplicatedState::default()
     };
-    let mut log = Log::new(replicated_state, 0);
+    let mut log = ReplicaLog::new(replicated_state, 0);
     let mut before = 0;
     for first in (0..SESSIONS_MAX + AT_ONCE).step_by(AT_ONCE) {
         let clients = first..first + AT_ONCE;
         let clients: Vec<Arc<str>> = clients.map(|client| format!("job-{client}").into()).collect();
-        for sequence in 1..=ANSWERS_PER_SESSION_MAX as u64 {
+        for sequence in 1..=RESPONSES_PER_SESSION_MAX as u64 {
             for client_id in &clients {
                 let stamp = SessionStamp {
                     client_id: Arc::clone(client_id),
                     sequence,
                     acknowledged_through: 0,
                 };
-                let operation = Operation {
+                let operation = PlainOperation {
                     data: "x".into(),
                     session: Some(stamp),
                 };
@@ -61,5 +61,5 @@ fn finished_clients_reach_a_memory_limit() {
     assert_eq!(log.replicated_state().sessions.len(), SESSIONS_MAX);
     assert!(reported <= bytes_max, "{reported} bytes are reported");
     assert!(resident <= bytes_max * 3 / 2, "{resident} bytes are resident");
-    assert!(log.state().session_answers_forgotten() > 0);
+    assert!(log.state().session_responses_forgotten() > 0);
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{Envelope, Submitter};
-use raftlog_application::consensus::{Log, WallClock};
-use raftlog_application::entry::{self, Entry, Operation, Payload, SessionStamp, Submission};
+use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+use raftlog_application::consensus::{ReplicaLog, WallClock};
+use raftlog_application::entry::{self, LogEntry, Payload, PlainOperation, SessionStamp, Submission};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
@@ -46,8 +46,8 @@ pub(super) fn configuration() -> Configuration {
 }
 
 /// An empty log with the bounds of the binaries.
-pub(super) fn empty_log() -> Log {
-    Log::new(ReplicatedState::new(configuration()), 8 << 20)
+pub(super) fn empty_log() -> ReplicaLog {
+    ReplicaLog::new(ReplicatedState::new(configuration()), 8 << 20)
 }
 
 /// Operations of one session. Each acknowledges the responses to all earlier operations.
@@ -67,9 +67,9 @@ impl OperationGenerator {
         }
     }
 
-    pub(super) fn next(&mut self) -> Operation {
+    pub(super) fn next(&mut self) -> PlainOperation {
         self.sequence += 1;
-        Operation {
+        PlainOperation {
             data: self.data.clone(),
             session: Some(SessionStamp {
                 client_id: Arc::clone(&self.client_id),
@@ -112,17 +112,17 @@ impl EntryGenerator {
         }
     }
 
-    pub(super) fn next(&mut self) -> Entry {
+    pub(super) fn next(&mut self) -> LogEntry {
         let payload = match self.last {
             LogIndex(0) => Payload::Noop,
             LogIndex(1) => Payload::FeatureLevel(LEVEL),
             _ => {
-                let Operation { data, session } = self.operations.next();
-                let operations =
-                    entry::Operations::new(&[(Envelope::default(), data)]).expect("it is within the limits");
+                let PlainOperation { data, session } = self.operations.next();
+                let operations = entry::SubmissionOperations::new(&[(OperationEnvelope::default(), data)])
+                    .expect("it is within the limits");
                 Payload::Submission(Submission {
                     session,
-                    ..Submission::new(operations, Submitter::default(), WALL_CLOCK)
+                    ..Submission::new(operations, SubmitterIdentity::default(), WALL_CLOCK)
                 })
             }
         };
@@ -132,7 +132,7 @@ impl EntryGenerator {
         entry
     }
 
-    pub(super) fn take(&mut self, count: usize) -> Vec<Entry> {
+    pub(super) fn take(&mut self, count: usize) -> Vec<LogEntry> {
         (0..count).map(|_| self.next()).collect()
     }
 }

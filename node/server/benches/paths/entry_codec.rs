@@ -3,18 +3,18 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 
 use super::HotPathBench;
 use super::entries::EntryGenerator;
 
-fn operation() -> Entry {
+fn operation() -> LogEntry {
     EntryGenerator::submissions().next()
 }
 
 /// Encodes an entry into a buffer with enough capacity.
 pub(super) struct EntryEncodeBench {
-    entry: Entry,
+    entry: LogEntry,
     buffer: Vec<u8>,
     prepared: usize,
 }
@@ -67,7 +67,7 @@ impl HotPathBench for EntryDecodeBench {
 
     fn run(&mut self) {
         for _ in 0..self.prepared {
-            let entry = Entry::decode(black_box(self.bytes.clone()));
+            let entry = LogEntry::decode(black_box(self.bytes.clone()));
             black_box(entry).expect("an encoded entry decodes");
         }
     }

@@ -3,8 +3,10 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftlog_application::Replica;
-use raftlog_application::consensus::{AppendEntries, Body, Effect, Message};
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::{
+    ReplicaAppendEntries, ReplicaEffect, ReplicaMessage, ReplicaMessageBody,
+};
 use raftlog_raft::Config;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
@@ -19,19 +21,19 @@ const FOLLOWER: u64 = 2;
 
 /// From a message with one entry, through its write to disk, to the acknowledgement.
 pub(super) struct FollowerAppendBench {
-    raft: Replica,
+    raft: RaftReplica,
     now: MonotonicTime,
     entries: EntryGenerator,
     running_hash: u64,
     round: u64,
-    prepared: Vec<Message>,
+    prepared: Vec<ReplicaMessage>,
 }
 
 impl FollowerAppendBench {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
         let config = Config::new(id(FOLLOWER));
-        let mut raft = Replica::new(
+        let mut raft = RaftReplica::new(
             config,
             HardState::default(),
             empty_log(),
@@ -50,11 +52,11 @@ impl FollowerAppendBench {
     }
 
     /// The next message also commits the entry of the previous message.
-    fn next_message(&mut self) -> Message {
+    fn next_message(&mut self) -> ReplicaMessage {
         let previous = self.entries.last();
         let entry = self.entries.next();
         self.round += 1;
-        let request = AppendEntries {
+        let request = ReplicaAppendEntries {
             previous,
             previous_hash: (previous.index > LogIndex(0)).then_some(self.running_hash),
             commit: previous.index,
@@ -65,28 +67,28 @@ impl FollowerAppendBench {
             entries: vec![entry.clone()].into(),
         };
         self.running_hash = entry.running_hash;
-        Message {
+        ReplicaMessage {
             from: id(LEADER),
             to: id(FOLLOWER),
             term: TERM,
             level: LEVEL,
-            body: Body::AppendEntries(request),
+            body: ReplicaMessageBody::AppendEntries(request),
             attachment: Some(REPORTED_CLOCK),
         }
     }
 
     /// Handles a message. Returns whether the entry was acknowledged.
-    fn handle(&mut self, message: Message) -> bool {
+    fn handle(&mut self, message: ReplicaMessage) -> bool {
         self.raft.message(self.now, message);
         for effect in self.raft.flush(self.now) {
-            if let Effect::Persist(persist) = black_box(effect) {
+            if let ReplicaEffect::Persist(persist) = black_box(effect) {
                 self.raft.persisted(self.now, persist.ticket);
             }
         }
         let responses = self.raft.flush(self.now);
         black_box(responses)
             .iter()
-            .any(|effect| matches!(effect, Effect::Send(_)))
+            .any(|effect| matches!(effect, ReplicaEffect::Send(_)))
     }
 }
 

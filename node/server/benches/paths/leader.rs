@@ -4,9 +4,9 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftlog_application::Replica;
-use raftlog_application::consensus::{Body, Effect, Message};
-use raftlog_application::proposal::{Proposal, Request};
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::{ReplicaEffect, ReplicaMessage, ReplicaMessageBody};
+use raftlog_application::proposal::{Proposal, ProposalBatch};
 use raftlog_raft::durability::{HardState, Ticket};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::message::{AppendEntriesResponse, Full, VoteAnswer};
@@ -23,7 +23,7 @@ const PROPOSAL_INTERVAL: Duration = Duration::from_micros(10);
 
 /// A leader and its clock.
 struct BenchLeader {
-    raft: Replica,
+    raft: RaftReplica,
     now: MonotonicTime,
     operations: OperationGenerator,
     proposed: u64,
@@ -33,7 +33,7 @@ impl BenchLeader {
     /// Elected by two others. All members have its entries, the last of which raises the feature level.
     fn elected() -> Self {
         let random = ChaCha8Rng::seed_from_u64(1);
-        let raft = Replica::new(
+        let raft = RaftReplica::new(
             // As without load: every follower gets every entry at once.
             Config {
                 commit_notice_interval: Duration::ZERO,
@@ -59,7 +59,7 @@ impl BenchLeader {
         for pre_vote in [true, false] {
             leader.settle();
             for voter in 2..=3 {
-                let vote = Body::Vote {
+                let vote = ReplicaMessageBody::Vote {
                     pre_vote,
                     answer: VoteAnswer::Granted,
                 };
@@ -96,20 +96,20 @@ impl BenchLeader {
         }
     }
 
-    fn next_proposal(&mut self) -> Request {
+    fn next_proposal(&mut self) -> ProposalBatch {
         self.proposed += 1;
-        Request::of([Proposal::plain(self.proposed, self.operations.next())])
+        ProposalBatch::of([Proposal::plain(self.proposed, self.operations.next())])
     }
 
-    fn propose(&mut self, proposal: Request) -> Vec<Effect> {
+    fn propose(&mut self, proposal: ProposalBatch) -> Vec<ReplicaEffect> {
         self.now = self.now + PROPOSAL_INTERVAL;
         self.raft.submit(self.now, proposal);
         self.raft.flush(self.now)
     }
 }
 
-fn message_from(member: u64, body: Body) -> Message {
-    Message {
+fn message_from(member: u64, body: ReplicaMessageBody) -> ReplicaMessage {
+    ReplicaMessage {
         from: id(member),
         to: id(LEADER),
         term: TERM,
@@ -123,17 +123,17 @@ fn message_from(member: u64, body: Body) -> Message {
 #[derive(Default)]
 struct ReplicationResponses {
     persisted: Option<Ticket>,
-    messages: Vec<Message>,
+    messages: Vec<ReplicaMessage>,
 }
 
-fn responses(effects: Vec<Effect>) -> ReplicationResponses {
+fn responses(effects: Vec<ReplicaEffect>) -> ReplicationResponses {
     let mut responses = ReplicationResponses::default();
     for effect in effects {
         match effect {
-            Effect::Persist(persist) => responses.persisted = Some(persist.ticket),
-            Effect::Send(Message {
+            ReplicaEffect::Persist(persist) => responses.persisted = Some(persist.ticket),
+            ReplicaEffect::Send(ReplicaMessage {
                 to,
-                body: Body::AppendEntries(request),
+                body: ReplicaMessageBody::AppendEntries(request),
                 ..
             }) if request.round > 0 => {
                 let last = request.entries.last();
@@ -154,9 +154,10 @@ fn responses(effects: Vec<Effect>) -> ReplicationResponses {
                     is_watched: false,
                     reserved_bytes: None,
                 };
-                responses
-                    .messages
-                    .push(message_from(to.get(), Body::AppendEntriesResponse(response)));
+                responses.messages.push(message_from(
+                    to.get(),
+                    ReplicaMessageBody::AppendEntriesResponse(response),
+                ));
             }
             _ => {}
         }
@@ -167,9 +168,9 @@ fn responses(effects: Vec<Effect>) -> ReplicationResponses {
 /// From a proposal to its effects: a write and four messages.
 pub(super) struct LeaderProposeBench {
     leader: BenchLeader,
-    prepared: Vec<Request>,
+    prepared: Vec<ProposalBatch>,
     /// Effects of the last run.
-    effects: Vec<Effect>,
+    effects: Vec<ReplicaEffect>,
 }
 
 impl LeaderProposeBench {

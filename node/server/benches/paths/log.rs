@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Outcome, Wal, WalEvent, WalOptions};
 
@@ -12,7 +12,7 @@ use super::entries::EntryGenerator;
 const VOLUME_BYTES: u64 = 1 << 30;
 const RECOVERED_ENTRIES: usize = 1_000;
 
-fn open(disk: &mut MemoryDisk) -> (Wal<Entry>, u64) {
+fn open(disk: &mut MemoryDisk) -> (Wal<LogEntry>, u64) {
     let mut visited = 0;
     let (wal, _) = Wal::open(disk, WalOptions::new(1), &mut |visit| {
         visited += 1;
@@ -23,7 +23,7 @@ fn open(disk: &mut MemoryDisk) -> (Wal<Entry>, u64) {
     (wal, visited)
 }
 
-fn append(wal: &mut Wal<Entry>, entry: Entry) {
+fn append(wal: &mut Wal<LogEntry>, entry: LogEntry) {
     wal.append(Append {
         records: vec![entry],
         ..Append::default()
@@ -32,9 +32,9 @@ fn append(wal: &mut Wal<Entry>, entry: Entry) {
 
 /// From an append to the batch that goes to the disk, which completes at once.
 pub(super) struct WalAppendBench {
-    wal: Wal<Entry>,
+    wal: Wal<LogEntry>,
     entries: EntryGenerator,
-    prepared: Vec<Entry>,
+    prepared: Vec<LogEntry>,
 }
 
 impl WalAppendBench {
@@ -48,7 +48,7 @@ impl WalAppendBench {
     }
 
     /// Appends an entry. Returns whether it was persisted.
-    fn append(&mut self, entry: Entry) -> bool {
+    fn append(&mut self, entry: LogEntry) -> bool {
         append(&mut self.wal, entry);
         let mut is_persisted = false;
         while let Some((id, op)) = self.wal.next_op() {

@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::consensus::AppendEntries;
+use raftlog_application::consensus::ReplicaAppendEntries;
 use raftlog_raft::ids::{ClusterId, LogIndex};
 use raftlog_server::fuzzing::{self, PeerMessageKind};
 
@@ -14,9 +14,9 @@ use super::entries::{EntryGenerator, LEADER, LEVEL, TERM, id};
 const ENTRIES: usize = 16;
 const FOLLOWER: u64 = 2;
 
-fn request() -> AppendEntries {
+fn request() -> ReplicaAppendEntries {
     let mut entries = EntryGenerator::submissions();
-    AppendEntries {
+    ReplicaAppendEntries {
         previous: entries.last(),
         previous_hash: None,
         entries: entries.take(ENTRIES).into(),
@@ -28,15 +28,15 @@ fn request() -> AppendEntries {
     }
 }
 
-fn encode(request: AppendEntries) -> Vec<u8> {
+fn encode(request: ReplicaAppendEntries) -> Vec<u8> {
     let cluster = ClusterId::new(1).expect("the ID is not 0");
     fuzzing::append_entries_bytes(cluster, (id(LEADER), id(FOLLOWER)), TERM, LEVEL, request)
 }
 
 /// Encodes a message of the core.
 pub(super) struct MessageEncodeBench {
-    request: AppendEntries,
-    prepared: Vec<AppendEntries>,
+    request: ReplicaAppendEntries,
+    prepared: Vec<ReplicaAppendEntries>,
 }
 
 impl MessageEncodeBench {

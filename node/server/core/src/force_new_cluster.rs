@@ -5,7 +5,7 @@
 //! start appends the first entry of the new cluster. Whenever the process ends, the directory is therefore either the old member's or
 //! the new member's.
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::log::Base;
 use raftlog_raft::membership::Configuration;
@@ -24,7 +24,7 @@ use super::small_file::SmallFile;
 pub struct OfflineMember {
     identity: Identity,
     cluster: ClusterId,
-    log: Log,
+    log: ReplicaLog,
     /// Its log on disk begins after this entry.
     pub before_log: Base,
     /// Its history begins after this operation, if that history has moved to its replicator.

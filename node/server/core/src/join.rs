@@ -3,7 +3,7 @@
 //!
 //! The log gets its first batch, then the identity file records the membership, and only then does the node act as a member.
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
@@ -12,7 +12,7 @@ use raftlog_storage::{Append, WalEvent};
 use raftlog_time::MonotonicTime;
 
 use super::api::{
-    BootstrapRefusal, ChangeRefusal, FromReplicator, Input, Output, Query, QueryRefusal, Refusal,
+    BootstrapRefusal, ChangeRefusal, FromReplicator, Input, Output, ProposalRejection, Query, QueryRefusal,
     ReplicatorEvent, SnapshotRefusal, StreamEnd, TransferRefusal,
 };
 use super::joining::formation::Decision;
@@ -146,7 +146,7 @@ impl Node {
     }
 
     /// Takes an event of the log while the node joins a cluster.
-    pub(super) fn joining_wal_event(&mut self, now: MonotonicTime, event: &WalEvent<Entry>) {
+    pub(super) fn joining_wal_event(&mut self, now: MonotonicTime, event: &WalEvent<LogEntry>) {
         let State::Joining(joining) = &mut self.state else {
             return;
         };
@@ -239,7 +239,7 @@ fn refuse(input: Input, outputs: &mut Vec<Output>) {
         Input::Submit(request) => {
             outputs.extend(request.proposals.into_iter().map(|proposal| Output::Answer {
                 id: proposal.id,
-                result: Err(Refusal::NotLeader { leader: None }),
+                result: Err(ProposalRejection::NotLeader { leader: None }),
             }));
             return;
         }

@@ -28,8 +28,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use raftlog_application::Replica;
-use raftlog_application::entry::Entry;
+use raftlog_application::RaftReplica;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::SnapshotEvent;
@@ -38,15 +38,16 @@ use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, Committed, CommittedTable, Compared,
-    Condition, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy, ExecutorQueryRejection, Found,
-    FromReplicator, HistoryOffer, HistoryState, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse,
-    Leader, LeadershipUpdate, LookupId, MemberProgress, MembershipChange, NodeConfig, OperationPosition,
-    Outline, Output, Parent, PeerReport, Proposal, Query, QueryRefusal, QueryRejectionKind, QueryResult,
-    ReadCounts, Refusal, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction,
-    ReplicatorView, Request, RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk,
-    SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing,
-    StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    AppendCondition, BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, CommittedProposal,
+    CommittedTable, Compared, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy,
+    ExecutorQueryRejection, FromReplicator, HistoryOffer, HistoryState, Input, InstallSnapshot,
+    InstallSnapshotResponse, KeyUse, Leader, LeadershipUpdate, MemberProgress, MembershipChange, NodeConfig,
+    OperationPosition, Outline, Output, ParentCluster, PeerReport, Proposal, ProposalBatch,
+    ProposalRejection, ProposalStreamId, Query, QueryRefusal, QueryRejectionKind, QueryResult, ReadCounts,
+    ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, ReplicatorStartAction, ReplicatorView,
+    RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId,
+    SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing, StateSnapshot, Status, StreamEnd,
+    SubjectLookupId, SubjectLookupResponse, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
     Unreachable,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
@@ -103,7 +104,7 @@ impl Node {
     }
 
     /// The node's consensus; `None` while the node belongs to no cluster.
-    pub fn raft(&self) -> Option<&Replica> {
+    pub fn raft(&self) -> Option<&RaftReplica> {
         match &self.state {
             State::Joining(_) => None,
             State::Member(member) => Some(member.raft()),
@@ -312,7 +313,7 @@ impl Node {
         }
     }
 
-    fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<Entry>) {
+    fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<LogEntry>) {
         if let WalEvent::Full(is_full) = event {
             if is_full {
                 let line = "has a full disk: as Leader it hands over to a node with room, and refuses submissions until there is any";

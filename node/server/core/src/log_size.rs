@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_raft::ids::LogIndex;
 
 /// Sums of entry weights and batch overhead, accurate to one stride. Truncated entries no longer count, although they stay on disk
@@ -45,11 +45,11 @@ impl LogSize {
         }
     }
 
-    pub(super) fn push(&mut self, entry: &Entry) {
+    pub(super) fn push(&mut self, entry: &LogEntry) {
         let index = entry.log_index;
         let bytes = entry.weight() as u64;
         self.total += bytes;
-        if matches!(entry.payload, Payload::Table(_)) {
+        if matches!(entry.payload, Payload::ConsumerCheckpoint(_)) {
             self.last_checkpoint = LastCheckpoint { index, bytes };
         }
         let marked = self.marks.back().map_or(0, |(_, total)| *total);
@@ -142,8 +142,8 @@ mod tests {
 
     use super::*;
 
-    fn entry(log_index: LogIndex) -> Entry {
-        Entry {
+    fn entry(log_index: LogIndex) -> LogEntry {
+        LogEntry {
             log_index,
             term: Term(1),
             operation_index: OperationIndex(0),

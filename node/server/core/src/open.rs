@@ -1,6 +1,6 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
@@ -110,7 +110,7 @@ pub(super) fn start_member(
     } = recovered;
     let base = log.base().position.index;
     let raft_config = raft_config(config, log_budget, reserved_bytes, identity.member);
-    let mut raft = Replica::new(raft_config, hard_state, log, random.clone(), now);
+    let mut raft = RaftReplica::new(raft_config, hard_state, log, random.clone(), now);
     raft.set_subjects_max(config.bounds.subjects_max);
     raft.set_history_start(history_start);
     if suspect {

@@ -7,9 +7,9 @@
 
 use std::path::Path;
 
-use raftlog_application::entry::Entry;
-use raftlog_application::replicated_state::{Decoder, Parent, ReplicatedState};
-use raftlog_application::table::Table;
+use raftlog_application::entry::LogEntry;
+use raftlog_application::replicated_state::{ParentCluster, ReplicatedState, ReplicatedStateDecoder};
+use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -64,13 +64,13 @@ pub struct SavedSnapshot {
     /// Number of idempotency keys.
     pub keys: usize,
     /// The consumers.
-    pub table: Table,
+    pub table: ReplicatedTable,
     /// The time of the last operation; 0 if it has none.
     pub time: UnixMicros,
     /// The feature level at the last entry.
     pub feature_level: FeatureLevel,
     /// The cluster that its cluster was recovered from, if any.
-    pub parent: Option<Parent>,
+    pub parent: Option<ParentCluster>,
     /// Length of the replicator's state.
     pub state_bytes: u64,
     /// Length of all data.
@@ -189,8 +189,11 @@ fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
     }
 }
 
-fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Decoder, FileError> {
-    let mut decoder = Decoder::new(file.manifest().index);
+fn read_replicated_state(
+    file: &SnapshotFile,
+    contents: Contents,
+) -> Result<ReplicatedStateDecoder, FileError> {
+    let mut decoder = ReplicatedStateDecoder::new(file.manifest().index);
     let mut offset = contents.state_bytes;
     let end = file.manifest().whole.bytes;
     while offset < end {
@@ -203,7 +206,7 @@ fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Deco
 
 /// Writes the first batch of the log, which every member of a cluster has.
 fn begin_log(disk: &mut dyn Disk, owner: MemberId) -> Result<(), OpenError> {
-    let (wal, _) = Wal::<Entry>::open(disk, WalOptions::new(owner.get()), &mut |_| Ok(()))?;
+    let (wal, _) = Wal::<LogEntry>::open(disk, WalOptions::new(owner.get()), &mut |_| Ok(()))?;
     let (snapshots, _) = Snapshots::open(disk)?;
     let mut store = Store::open(disk, wal, snapshots)?;
     let mut state = Vec::new();

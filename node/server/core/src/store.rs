@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::Entry;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
@@ -21,7 +21,7 @@ pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The log and the snapshots.
 #[derive(Debug)]
 pub(super) struct Store {
-    pub(super) wal: Wal<Entry>,
+    pub(super) wal: Wal<LogEntry>,
     pub(super) snapshots: Snapshots,
     pub(super) history: SmallFile<HistoryStart>,
     pub(super) erased: SmallFile<ErasedThrough>,
@@ -32,7 +32,7 @@ pub(super) struct Store {
 /// An event of the log or of the snapshots, after an operation completed.
 #[derive(Debug)]
 pub(super) enum StoreEvent {
-    Wal(WalEvent<Entry>),
+    Wal(WalEvent<LogEntry>),
     Snapshot(SnapshotEvent),
 }
 
@@ -44,7 +44,7 @@ impl Store {
     /// Joins the open log and snapshots of a disk, and reads its other files.
     pub(super) fn open(
         disk: &mut dyn Disk,
-        wal: Wal<Entry>,
+        wal: Wal<LogEntry>,
         snapshots: Snapshots,
     ) -> Result<Self, OpenError> {
         Ok(Self {
@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// The entry after which a node that keeps its whole log can pass on all entries.
-    pub(super) fn history_start(&self, log: &Log) -> Base {
+    pub(super) fn history_start(&self, log: &ReplicaLog) -> Base {
         if self.wal.compacted_through() == LogIndex(0) {
             return Base::default();
         }
@@ -167,7 +167,7 @@ impl Store {
     }
 
     /// A log line that says which operations a node loses with the corrupt snapshot at this index; `None` unless its history began there.
-    pub(super) fn lost_history(&self, corrupt: LogIndex, log: &Log) -> Option<String> {
+    pub(super) fn lost_history(&self, corrupt: LogIndex, log: &ReplicaLog) -> Option<String> {
         let is_lost = self.history.stored().is_none() && self.snapshots.would_be_first(corrupt);
         is_lost.then(|| {
             let index = self.history_start(log).operation_index;
@@ -187,7 +187,7 @@ impl Store {
     }
 
     /// Tries the writes again that failed because the disk was full.
-    pub(super) fn retry(&mut self) -> Option<WalEvent<Entry>> {
+    pub(super) fn retry(&mut self) -> Option<WalEvent<LogEntry>> {
         self.snapshots.retry();
         self.history.retry();
         self.erased.retry();

@@ -8,8 +8,8 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftlog_application::Replica;
-use raftlog_application::consensus::{Body, Message};
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::{ReplicaMessage, ReplicaMessageBody};
 use raftlog_process::clock;
 use raftlog_process::volume::{VolumeMonitor, VolumeSpace};
 use raftlog_proto::v1;
@@ -39,8 +39,8 @@ use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::timings::NodeLatencyStats;
 use crate::wire::{self, RaftMessageEnvelope};
 use raftlog_core::{
-    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, Node, Notice, Outline, Output,
-    ReplicatorEvent, RequestId, Status, StreamEnd, ToReplicator,
+    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, Node, Notice, Outline, Output,
+    ReplicatorEvent, RequestId, Status, StreamEnd, SubjectLookupId, ToReplicator,
 };
 
 /// Maximum number of commands in a batch.
@@ -88,7 +88,7 @@ pub(crate) struct NodeCoreTask {
     requests: SubmitRequestTracker,
     admission: LogAdmissionQueue<NodeCoreCommand>,
     /// The trace contexts of requests that wait for a lookup of subjects.
-    traced_lookups: BTreeMap<LookupId, Box<TraceContext>>,
+    traced_lookups: BTreeMap<SubjectLookupId, Box<TraceContext>>,
     /// Inputs that resulted from carrying out outputs, for the next batch.
     follow_up: Vec<Input>,
     /// The streams for responses to AppendEntries.
@@ -286,7 +286,7 @@ impl NodeCoreTask {
                 message,
                 reply_to: answer,
             } => {
-                if let Body::RequestVote(request) = &message.body {
+                if let ReplicaMessageBody::RequestVote(request) = &message.body {
                     self.votes.retain(|_, waiting| !waiting.is_closed());
                     self.votes.insert((message.from, request.pre_vote), answer);
                 }
@@ -354,7 +354,7 @@ impl NodeCoreTask {
         let Some(context) = trace else {
             return self.node.handle(now, input);
         };
-        let last_lookup = |node: &Node| node.raft().map(Replica::last_lookup);
+        let last_lookup = |node: &Node| node.raft().map(RaftReplica::last_lookup);
         let first = commits::next_index(&self.node);
         let earlier_lookup = last_lookup(&self.node);
         self.node.handle(now, input);
@@ -480,11 +480,11 @@ impl NodeCoreTask {
         }
     }
 
-    fn send(&mut self, message: Message) {
+    fn send(&mut self, message: ReplicaMessage) {
         let Some(cluster) = self.summary.standing.cluster_id else {
             return;
         };
-        let Message {
+        let ReplicaMessage {
             from,
             to,
             term,
@@ -503,35 +503,35 @@ impl NodeCoreTask {
         let own = self.number;
         let receiver = lines::member_name(&self.summary.standing.configuration, to);
         match body {
-            Body::RequestVote(vote) => {
+            ReplicaMessageBody::RequestVote(vote) => {
                 lines::sends_request_vote(own, receiver, term);
                 let request = wire::request_vote_to_wire(envelope, vote);
                 self.send_to_peer(to, OutgoingRaftRequest::RequestVote(request));
             }
-            Body::AppendEntries(append) => {
+            ReplicaMessageBody::AppendEntries(append) => {
                 if append.heartbeat {
                     lines::sends_heartbeat(own, receiver, term);
                 }
                 let request = wire::append_entries_to_wire(envelope, append, &mut self.packer);
                 self.send_to_peer(to, OutgoingRaftRequest::AppendEntries(request));
             }
-            Body::TimeoutNow => {
+            ReplicaMessageBody::TimeoutNow => {
                 let request = wire::timeout_now_to_wire(envelope);
                 self.send_to_peer(to, OutgoingRaftRequest::TimeoutNow(request));
             }
-            Body::Vote { pre_vote, answer } => {
+            ReplicaMessageBody::Vote { pre_vote, answer } => {
                 if let Some(call) = self.votes.remove(&(to, pre_vote)) {
                     let mut vote = wire::vote_to_wire(envelope, pre_vote, answer);
                     vote.removed_by = self.removed_by(to);
                     let _ = call.send(vote);
                 }
             }
-            Body::AppendEntriesResponse(response) => self.respond(envelope, response),
-            Body::Compare(own) => {
+            ReplicaMessageBody::AppendEntriesResponse(response) => self.respond(envelope, response),
+            ReplicaMessageBody::Compare(own) => {
                 let request = wire::compare_hash_to_wire(envelope, own);
                 self.send_to_peer(to, OutgoingRaftRequest::CompareHash(request));
             }
-            Body::Compared(own) => {
+            ReplicaMessageBody::Compared(own) => {
                 if let Some(answer) = self.comparisons.remove(&to) {
                     let _ = answer.send(wire::compared_to_wire(envelope, own));
                 }

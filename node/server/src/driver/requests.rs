@@ -6,7 +6,7 @@ use smallvec::smallvec;
 
 use crate::grpc::limits::MemoryReservation;
 use crate::handle::{ProposalResultSender, ProposalResults, SubmitStreamResults};
-use raftlog_core::{Committed, Refusal, RequestId};
+use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
 
 /// The requests that wait for responses, by the ID of their last proposal. Each holds a [`MemoryReservation`], which limits their number.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl SubmitRequestTracker {
         let pending = PendingSubmitRequest {
             first,
             // These are placeholders. The caller gets the results only after responses have replaced all of them.
-            results: smallvec![Err(Refusal::LeadershipLost); count],
+            results: smallvec![Err(ProposalRejection::LeadershipLost); count],
             missing: count,
             recipient,
             _reservation: reservation,
@@ -43,7 +43,7 @@ impl SubmitRequestTracker {
     }
 
     /// Takes the response to a proposal, which the core gives exactly once. When a request has all its responses, they go to its caller.
-    pub(super) fn complete(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
+    pub(super) fn complete(&mut self, id: RequestId, result: Result<CommittedProposal, ProposalRejection>) {
         let request = self.0.range_mut(id..).next();
         let Some((&last, pending)) = request.filter(|(_, pending)| pending.first <= id) else {
             return;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::entry::{PlainOperation, SessionStamp};
 use raftlog_application::session::owner;
 use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason, v1};
 use tonic::{Code, Status};
@@ -27,14 +27,14 @@ pub(crate) fn checked(
     client_id: &Arc<str>,
     sequence: u64,
     acknowledged_through: u64,
-) -> Result<Operation, Status> {
+) -> Result<PlainOperation, Status> {
     check(&data, client_id)?;
     let session = (!client_id.is_empty()).then(|| SessionStamp {
         client_id: Arc::clone(client_id),
         sequence,
         acknowledged_through,
     });
-    Ok(Operation { data, session })
+    Ok(PlainOperation { data, session })
 }
 
 /// Checks the size of an operation, and its `client_id`.

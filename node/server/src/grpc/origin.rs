@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{CallerIdentity, PrefixAccessLimits};
-use raftlog_application::attributes::Submitter;
+use raftlog_application::attributes::SubmitterIdentity;
 use raftlog_net::listener::CallerConnection;
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::MemberId;
@@ -43,7 +43,7 @@ pub(crate) struct RequestOrigin {
     /// Present if the client may submit only some prefixes.
     pub(crate) limits: Option<Arc<PrefixAccessLimits>>,
     /// The client, as its operations record it.
-    pub(crate) submitter: Submitter,
+    pub(crate) submitter: SubmitterIdentity,
     /// The remote address of the connection. For a forwarded request, that is the address of the forwarding node, not of the client.
     pub(crate) from: Option<SocketAddr>,
     /// The time at which the request arrived, and its timeout less a margin for sending the response. It is `None` without a timeout.
@@ -55,8 +55,8 @@ impl RequestOrigin {
     pub(crate) fn of<T>(request: &Request<T>, own: MemberId) -> Result<Self, Status> {
         let identity = request.extensions().get::<CallerIdentity>().cloned();
         let submitter = match &identity {
-            None | Some(CallerIdentity::Anonymous) => Submitter::default(),
-            Some(identity) => Submitter::new(identity.as_submitter().into()).map_err(|_| {
+            None | Some(CallerIdentity::Anonymous) => SubmitterIdentity::default(),
+            Some(identity) => SubmitterIdentity::new(identity.as_submitter().into()).map_err(|_| {
                 operation::invalid("the name of the client is longer than 4 KiB: use a shorter name".into())
             })?,
         };

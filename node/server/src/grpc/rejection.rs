@@ -11,18 +11,18 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
-    BootstrapRefusal, ChangeRefusal, ExecutorQueryRejection, Leader, QueryRefusal, QueryRejectionKind,
-    Refusal, ReplicatorView, SnapshotRefusal, TransferRefusal,
+    BootstrapRefusal, ChangeRefusal, ExecutorQueryRejection, Leader, ProposalRejection, QueryRefusal,
+    QueryRejectionKind, ReplicatorView, SnapshotRefusal, TransferRefusal,
 };
 
 /// The error for a proposal that failed.
-pub(crate) fn proposal(rejection: Refusal) -> Status {
+pub(crate) fn proposal(rejection: ProposalRejection) -> Status {
     match rejection {
-        Refusal::NotLeader { leader } => no_leader(leader.as_ref()),
-        Refusal::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
-        Refusal::Backpressure => backpressure(),
-        Refusal::FeatureUnavailable(needed, blocker) => feature_unavailable(needed, blocker),
-        Refusal::ConditionFailed { subject, index } => with_metadata(
+        ProposalRejection::NotLeader { leader } => no_leader(leader.as_ref()),
+        ProposalRejection::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
+        ProposalRejection::Backpressure => backpressure(),
+        ProposalRejection::FeatureUnavailable(needed, blocker) => feature_unavailable(needed, blocker),
+        ProposalRejection::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
             format!(
@@ -30,7 +30,7 @@ pub(crate) fn proposal(rejection: Refusal) -> Status {
             ),
             [("subject", subject), ("index", index.to_string())],
         ),
-        Refusal::ConditionTooOld { first_index } => with_metadata(
+        ProposalRejection::ConditionTooOld { first_index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_TOO_OLD,
             format!(
@@ -39,7 +39,7 @@ pub(crate) fn proposal(rejection: Refusal) -> Status {
             ),
             [("first_index", first_index.to_string())],
         ),
-        Refusal::KeyReused(first) => with_metadata(
+        ProposalRejection::KeyReused(first) => with_metadata(
             Code::FailedPrecondition,
             reason::IDEMPOTENCY_KEY_REUSED,
             format!(
@@ -47,7 +47,7 @@ pub(crate) fn proposal(rejection: Refusal) -> Status {
             ),
             [("index", first.to_string())],
         ),
-        Refusal::KeysFull => error::status(
+        ProposalRejection::KeysFull => error::status(
             Code::ResourceExhausted,
             reason::BACKPRESSURE,
             format!(
@@ -56,38 +56,38 @@ pub(crate) fn proposal(rejection: Refusal) -> Status {
                 KEY_STEP.as_millis()
             ),
         ),
-        Refusal::DiskFull => error::status(
+        ProposalRejection::DiskFull => error::status(
             Code::ResourceExhausted,
             reason::DISK_FULL,
             "the disk of the leader is full, or those of too many other members: free space (raftctl health lists them) and try again",
         ),
-        Refusal::LogFull => log_full(None),
-        Refusal::InvalidOperation(why) => {
+        ProposalRejection::LogFull => log_full(None),
+        ProposalRejection::InvalidOperation(why) => {
             error::status(Code::InvalidArgument, reason::INVALID_OPERATION, why)
         }
-        Refusal::SessionExpired => error::status(
+        ProposalRejection::SessionExpired => error::status(
             Code::FailedPrecondition,
             reason::SESSION_EXPIRED,
             "the session was evicted or never opened; open a new session",
         ),
-        Refusal::ForeignSession => error::status(
+        ProposalRejection::ForeignSession => error::status(
             Code::PermissionDenied,
             reason::FORBIDDEN,
             "the session belongs to another client: open a session, or use another client_id",
         ),
-        Refusal::SequenceForgotten => error::status(
+        ProposalRejection::SequenceForgotten => error::status(
             Code::FailedPrecondition,
             reason::SEQUENCE_FORGOTTEN,
             "the session no longer holds the answer to this sequence; the operation may have been appended long ago",
         ),
-        Refusal::SequenceReused(first) => error::sequence_reused(
+        ProposalRejection::SequenceReused(first) => error::sequence_reused(
             first.0,
             format!(
                 "the client_id has used this sequence for another operation, at index {first}; continue with a higher sequence, or choose \
                  another client_id"
             ),
         ),
-        Refusal::LeadershipLost => error::status(
+        ProposalRejection::LeadershipLost => error::status(
             Code::Aborted,
             reason::LEADERSHIP_LOST,
             "leadership was lost before the commit: the outcome is unknown; retry with the same session and sequence",
@@ -486,14 +486,14 @@ mod tests {
     #[test]
     fn refusals_for_lack_of_history_or_space_say_what_to_do() {
         let first_index = OperationIndex(7);
-        let too_old = proposal(Refusal::ConditionTooOld { first_index });
+        let too_old = proposal(ProposalRejection::ConditionTooOld { first_index });
         let info = too_old.get_details_error_info().unwrap();
         assert_eq!(
             (&*info.reason, &*info.metadata["first_index"]),
             (reason::CONDITION_TOO_OLD, "7")
         );
         assert!(too_old.message().contains("--retain-all"));
-        let full = proposal(Refusal::KeysFull);
+        let full = proposal(ProposalRejection::KeysFull);
         assert_eq!(error::reason_of(&full).as_deref(), Some(reason::BACKPRESSURE));
         assert!(full.message().contains("idempotency keys"));
         assert!(full.message().contains("try again in 100 ms"));
@@ -652,61 +652,61 @@ mod tests {
     fn proposal_refusals_have_their_codes_and_reasons() {
         for (rejection, code, reason, nothing_appended) in [
             (
-                Refusal::NotLeader { leader: None },
+                ProposalRejection::NotLeader { leader: None },
                 Code::Unavailable,
                 reason::NO_LEADER,
                 true,
             ),
             (
-                Refusal::NotAppended("no"),
+                ProposalRejection::NotAppended("no"),
                 Code::Unavailable,
                 reason::NOT_APPENDED,
                 true,
             ),
             (
-                Refusal::Backpressure,
+                ProposalRejection::Backpressure,
                 Code::ResourceExhausted,
                 reason::BACKPRESSURE,
                 true,
             ),
             (
-                Refusal::DiskFull,
+                ProposalRejection::DiskFull,
                 Code::ResourceExhausted,
                 reason::DISK_FULL,
                 true,
             ),
             (
-                Refusal::LogFull,
+                ProposalRejection::LogFull,
                 Code::ResourceExhausted,
                 reason::BACKPRESSURE,
                 true,
             ),
             (
-                Refusal::InvalidOperation("empty"),
+                ProposalRejection::InvalidOperation("empty"),
                 Code::InvalidArgument,
                 reason::INVALID_OPERATION,
                 true,
             ),
             (
-                Refusal::SessionExpired,
+                ProposalRejection::SessionExpired,
                 Code::FailedPrecondition,
                 reason::SESSION_EXPIRED,
                 true,
             ),
             (
-                Refusal::SequenceForgotten,
+                ProposalRejection::SequenceForgotten,
                 Code::FailedPrecondition,
                 reason::SEQUENCE_FORGOTTEN,
                 false,
             ),
             (
-                Refusal::SequenceReused(OperationIndex(3)),
+                ProposalRejection::SequenceReused(OperationIndex(3)),
                 Code::FailedPrecondition,
                 reason::SEQUENCE_REUSED,
                 true,
             ),
             (
-                Refusal::LeadershipLost,
+                ProposalRejection::LeadershipLost,
                 Code::Aborted,
                 reason::LEADERSHIP_LOST,
                 false,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_core::{Condition, Found, Input, LookupId};
+use raftlog_core::{AppendCondition, Input, SubjectLookupId, SubjectLookupResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{mpsc, watch};
@@ -19,9 +19,9 @@ const LOOKUPS_MAX: usize = 8_192;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct QueuedSubjectLookup {
-    id: LookupId,
+    id: SubjectLookupId,
     through: OperationIndex,
-    conditions: Vec<Condition>,
+    conditions: Vec<AppendCondition>,
     deadline: Instant,
 }
 
@@ -43,7 +43,12 @@ impl SubjectLookupClient {
     }
 
     /// Queues a lookup, which then always gets a response; false if there is no space.
-    pub(crate) fn request(&self, id: LookupId, through: OperationIndex, conditions: Vec<Condition>) -> bool {
+    pub(crate) fn request(
+        &self,
+        id: SubjectLookupId,
+        through: OperationIndex,
+        conditions: Vec<AppendCondition>,
+    ) -> bool {
         let lookup = QueuedSubjectLookup {
             id,
             through,
@@ -79,7 +84,7 @@ async fn serve_lookups(
             };
             search(cluster_id, &mut batch, call).await
         };
-        let reply = |id, found: Option<Found>| {
+        let reply = |id, found: Option<SubjectLookupResponse>| {
             metrics.subject_lookups.inc();
             metrics.subject_lookup_failures.inc_by(found.is_none().into());
             core.input(Input::SubjectsFound { id, found })
@@ -90,9 +95,9 @@ async fn serve_lookups(
 
 /// Replies to each lookup, oldest first, when the search ends or at its own deadline. The search goes on for the others.
 async fn reply_in_time<F: Future>(
-    waiting: Vec<(LookupId, Instant)>,
-    search: impl Future<Output = Option<Vec<Found>>>,
-    mut reply: impl FnMut(LookupId, Option<Found>) -> F,
+    waiting: Vec<(SubjectLookupId, Instant)>,
+    search: impl Future<Output = Option<Vec<SubjectLookupResponse>>>,
+    mut reply: impl FnMut(SubjectLookupId, Option<SubjectLookupResponse>) -> F,
 ) {
     let mut search = std::pin::pin!(search);
     let mut responses = None;
@@ -112,7 +117,7 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
     cluster_id: u64,
     batch: &mut [QueuedSubjectLookup],
     call: impl Fn(v1::LookUpSubjectsRequest) -> F,
-) -> Option<Vec<Found>> {
+) -> Option<Vec<SubjectLookupResponse>> {
     let through = batch.iter().map(|lookup| lookup.through).max()?.0;
     let counts: Vec<usize> = batch.iter().map(|lookup| lookup.conditions.len()).collect();
     let mut asked = Vec::new();
@@ -142,7 +147,7 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
         searched_through = searched_through.min(response.searched_through);
     }
     let mut last_indexes = last_indexes.into_iter().map(OperationIndex);
-    let found = counts.into_iter().map(|count| Found {
+    let found = counts.into_iter().map(|count| SubjectLookupResponse {
         last_indexes: last_indexes.by_ref().take(count).collect(),
         first_index: OperationIndex(first_index),
         searched_through: OperationIndex(searched_through),
@@ -159,7 +164,7 @@ mod tests {
     use super::*;
 
     fn lookup(through: u64, since: Range<u64>) -> QueuedSubjectLookup {
-        let condition = |since| Condition {
+        let condition = |since| AppendCondition {
             subject: "s".to_owned(),
             unchanged_since: OperationIndex(since),
         };
@@ -189,7 +194,7 @@ mod tests {
             .zip(ranges.clone())
             .map(|(through, since)| lookup(through, since))
             .collect();
-        let expected = ranges.map(|since| Found {
+        let expected = ranges.map(|since| SubjectLookupResponse {
             last_indexes: since.map(OperationIndex).collect(),
             first_index: OperationIndex(2),
             searched_through: OperationIndex(10),
@@ -199,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn expired_lookup_does_not_fail_the_others() {
-        let found = |index| Found {
+        let found = |index| SubjectLookupResponse {
             last_indexes: vec![OperationIndex(index)],
             first_index: OperationIndex(1),
             searched_through: OperationIndex(9),

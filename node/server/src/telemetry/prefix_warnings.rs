@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use raftlog_application::attributes::resembles_prefix;
-use raftlog_core::Condition;
+use raftlog_core::AppendCondition;
 use raftlog_process::clock;
 use raftlog_time::MonotonicTime;
 
@@ -19,8 +19,8 @@ pub(crate) struct PrefixConditionWarnings(Arc<Mutex<Vec<(String, MonotonicTime)>
 
 impl PrefixConditionWarnings {
     /// Logs a warning for those of these valid conditions that need one.
-    pub(crate) fn check(&self, conditions: &[Condition]) {
-        for Condition { subject, .. } in conditions {
+    pub(crate) fn check(&self, conditions: &[AppendCondition]) {
+        for AppendCondition { subject, .. } in conditions {
             if resembles_prefix(subject) && self.admit(clock::now(), subject) {
                 tracing::warn!(
                     "A condition on {subject:?} guards only that exact subject, and no prefix or pattern: to guard several subjects, let \

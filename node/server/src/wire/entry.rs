@@ -1,7 +1,7 @@
 //! Entries of the log.
 
 use raftlog_application::entry::{
-    CLIENT_ID_BYTES_MAX, Entry, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp,
+    CLIENT_ID_BYTES_MAX, LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp,
 };
 use raftlog_proto::v1::{self, entry::Kind};
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
@@ -9,10 +9,10 @@ use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use super::member::{configuration_from_wire, configuration_to_wire};
 use super::{MalformedMessageError, feature_level};
 
-pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
+pub(super) fn entry_to_wire(entry: LogEntry) -> v1::Entry {
     let kind = match entry.payload {
         Payload::Noop => Kind::Noop(v1::Noop {}),
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::Table(_) => {
+        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => {
             unreachable!("the kinds from feature level 3 on are sent in packed_entries")
         }
         Payload::Operation(operation) => Kind::Operation(operation_to_wire(operation)),
@@ -44,7 +44,7 @@ pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
     }
 }
 
-pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, MalformedMessageError> {
+pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<LogEntry, MalformedMessageError> {
     let payload = match entry.kind.ok_or(MalformedMessageError("entry: kind"))? {
         Kind::Noop(v1::Noop {}) => Payload::Noop,
         Kind::Operation(operation) => Payload::Operation(operation_from_wire(operation)?),
@@ -71,7 +71,7 @@ pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, MalformedMessag
     if entry.log_index == 0 {
         return Err(MalformedMessageError("entry: log_index"));
     }
-    Ok(Entry {
+    Ok(LogEntry {
         log_index: LogIndex(entry.log_index),
         term: Term(entry.term),
         operation_index: OperationIndex(entry.operation_index),
@@ -80,7 +80,7 @@ pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, MalformedMessag
     })
 }
 
-fn operation_to_wire(operation: Operation) -> v1::Operation {
+fn operation_to_wire(operation: PlainOperation) -> v1::Operation {
     let (client_id, sequence, acknowledged_through) = match operation.session {
         None => (String::new(), 0, 0),
         Some(stamp) => (
@@ -108,14 +108,14 @@ pub(super) fn check_lengths(data: usize, client_id: usize) -> Result<(), Malform
     Ok(())
 }
 
-fn operation_from_wire(operation: v1::Operation) -> Result<Operation, MalformedMessageError> {
+fn operation_from_wire(operation: v1::Operation) -> Result<PlainOperation, MalformedMessageError> {
     check_lengths(operation.data.len(), operation.client_id.len())?;
     let session = (!operation.client_id.is_empty()).then(|| SessionStamp {
         client_id: operation.client_id.into(),
         sequence: operation.sequence,
         acknowledged_through: operation.acknowledged_through,
     });
-    Ok(Operation {
+    Ok(PlainOperation {
         data: operation.data,
         session,
     })

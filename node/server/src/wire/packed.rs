@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use raftlog_application::entry::{Entry, Operation, Payload, SessionStamp, packed};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation, SessionStamp, packed};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
@@ -35,7 +35,7 @@ pub(crate) struct CachingEntryEncoder {
 
 impl CachingEntryEncoder {
     /// The encoding; `None` if neither field is for these entries.
-    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<PackedLogEntries> {
+    pub(super) fn pack(&mut self, entries: &[LogEntry]) -> Option<PackedLogEntries> {
         let last = entries.last()?;
         let cache_key = (entries.len(), last.log_index, last.term);
         if self.cache_key != cache_key {
@@ -50,15 +50,15 @@ impl CachingEntryEncoder {
     }
 }
 
-fn is_always_packed(entry: &Entry) -> bool {
+fn is_always_packed(entry: &LogEntry) -> bool {
     matches!(
         entry.payload,
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::Table(_)
+        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_)
     )
 }
 
-fn encode_entries(entries: &[Entry]) -> Bytes {
-    let mut out = Vec::with_capacity(entries.iter().map(Entry::weight).sum());
+fn encode_entries(entries: &[LogEntry]) -> Bytes {
+    let mut out = Vec::with_capacity(entries.iter().map(LogEntry::weight).sum());
     for entry in entries {
         packed::put(entry, &mut out);
     }
@@ -66,7 +66,10 @@ fn encode_entries(entries: &[Entry]) -> Bytes {
 }
 
 /// Appends the entries of `packed_entries`.
-pub(super) fn decode_entries(mut from: Bytes, entries: &mut Vec<Entry>) -> Result<(), MalformedMessageError> {
+pub(super) fn decode_entries(
+    mut from: Bytes,
+    entries: &mut Vec<LogEntry>,
+) -> Result<(), MalformedMessageError> {
     entries.reserve(packed::count(&from));
     while !from.is_empty() {
         let entry = packed::take(&mut from, entries.last())
@@ -81,10 +84,10 @@ pub(super) fn decode_entries(mut from: Bytes, entries: &mut Vec<Entry>) -> Resul
     Ok(())
 }
 
-fn encode(entries: &[Entry]) -> Option<Bytes> {
-    let mut out = Vec::with_capacity(entries.iter().map(Entry::weight).sum());
+fn encode(entries: &[LogEntry]) -> Option<Bytes> {
+    let mut out = Vec::with_capacity(entries.iter().map(LogEntry::weight).sum());
     for entry in entries {
-        let Payload::Operation(Operation { data, session }) = &entry.payload else {
+        let Payload::Operation(PlainOperation { data, session }) = &entry.payload else {
             return None;
         };
         let (client_id, sequence, acknowledged_through) = session.as_ref().map_or(("", 0, 0), |stamp| {
@@ -111,7 +114,7 @@ fn encode(entries: &[Entry]) -> Option<Bytes> {
 pub(super) fn decode(
     packed: &Bytes,
     mut previous: LogIndex,
-    entries: &mut Vec<Entry>,
+    entries: &mut Vec<LogEntry>,
 ) -> Result<(), MalformedMessageError> {
     let mut from = &packed[..];
     entries.reserve(count(from));
@@ -141,8 +144,8 @@ pub(super) fn decode(
         previous = previous
             .checked_add(1)
             .ok_or(MalformedMessageError("entries: index"))?;
-        let payload = Payload::Operation(Operation { data, session });
-        entries.push(Entry {
+        let payload = Payload::Operation(PlainOperation { data, session });
+        entries.push(LogEntry {
             log_index: previous,
             term: Term(term),
             operation_index: OperationIndex(operation_index),
@@ -188,18 +191,18 @@ pub(crate) fn unpack(request: &mut v1::AppendEntriesRequest) {
 mod tests {
     use super::*;
 
-    fn entries(term: Term) -> Vec<Entry> {
+    fn entries(term: Term) -> Vec<LogEntry> {
         let entry = |(log_index, client_id): (u64, &str)| {
             let session = (!client_id.is_empty()).then(|| SessionStamp {
                 client_id: client_id.into(),
                 sequence: log_index * 2,
                 acknowledged_through: 3,
             });
-            let payload = Payload::Operation(Operation {
+            let payload = Payload::Operation(PlainOperation {
                 data: format!("op {log_index}").into(),
                 session,
             });
-            Entry {
+            LogEntry {
                 log_index: LogIndex(log_index),
                 term,
                 operation_index: OperationIndex(log_index - 1),
@@ -252,7 +255,7 @@ mod tests {
         for length in 1..packed.len() {
             assert!(decode_entries(packed.slice(..length), &mut Vec::new()).is_err());
         }
-        if let Payload::Operation(Operation {
+        if let Payload::Operation(PlainOperation {
             session: Some(stamp), ..
         }) = &mut entry.payload
         {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::consensus::{AppendEntries, Body, Message, WallClock};
+use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody, WallClock};
 use raftlog_proto::v1;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
@@ -56,9 +56,9 @@ fn message(
     to: MemberId,
     header: Option<&v1::Header>,
     term: Term,
-    body: Body,
-) -> Result<Message, MalformedMessageError> {
-    Ok(Message {
+    body: ReplicaMessageBody,
+) -> Result<ReplicaMessage, MalformedMessageError> {
+    Ok(ReplicaMessage {
         from,
         to,
         term,
@@ -109,7 +109,7 @@ pub(crate) fn request_vote_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::RequestVoteRequest,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     let last = position(request.last_log_index, request.last_log_term)?;
     let body = RequestVote {
         pre_vote: request.pre_vote,
@@ -121,7 +121,7 @@ pub(crate) fn request_vote_from_wire(
         to,
         request.header.as_ref(),
         term(request.term)?,
-        Body::RequestVote(body),
+        ReplicaMessageBody::RequestVote(body),
     )
 }
 
@@ -146,8 +146,8 @@ pub(crate) fn vote_from_wire(
     from: MemberId,
     to: MemberId,
     response: &v1::RequestVoteResponse,
-) -> Result<Message, MalformedMessageError> {
-    let body = Body::Vote {
+) -> Result<ReplicaMessage, MalformedMessageError> {
+    let body = ReplicaMessageBody::Vote {
         pre_vote: response.pre_vote,
         answer: match (response.granted, response.granted_if_all) {
             (true, _) => VoteAnswer::Granted,
@@ -171,13 +171,13 @@ pub(crate) fn timeout_now_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::TimeoutNowRequest,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     message(
         from,
         to,
         request.header.as_ref(),
         term(request.term)?,
-        Body::TimeoutNow,
+        ReplicaMessageBody::TimeoutNow,
     )
 }
 
@@ -196,12 +196,18 @@ pub(crate) fn compare_hash_from_wire(
     from: MemberId,
     to: MemberId,
     request: &v1::CompareHashRequest,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     let theirs = Comparison {
         position: position(request.log_index, request.log_term)?,
         running_hash: request.running_hash,
     };
-    message(from, to, request.header.as_ref(), Term(0), Body::Compare(theirs))
+    message(
+        from,
+        to,
+        request.header.as_ref(),
+        Term(0),
+        ReplicaMessageBody::Compare(theirs),
+    )
 }
 
 /// The response for a [`ReplicaMessageBody::CompareHashResponse`].
@@ -219,7 +225,7 @@ pub(crate) fn compared_from_wire(
     from: MemberId,
     to: MemberId,
     response: &v1::CompareHashResponse,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     let theirs = Comparison {
         position: position(response.log_index, response.log_term)?,
         running_hash: response.running_hash,
@@ -229,14 +235,14 @@ pub(crate) fn compared_from_wire(
         to,
         response.header.as_ref(),
         Term(0),
-        Body::Compared(theirs),
+        ReplicaMessageBody::Compared(theirs),
     )
 }
 
 /// The request for a [`ReplicaMessageBody::AppendEntries`].
 pub(crate) fn append_entries_to_wire(
     envelope: RaftMessageEnvelope,
-    append: AppendEntries,
+    append: ReplicaAppendEntries,
     packer: &mut CachingEntryEncoder,
 ) -> v1::AppendEntriesRequest {
     let micros = append.minimum_election_timeout.as_micros();
@@ -275,7 +281,7 @@ pub(crate) fn append_entries_from_wire(
     from: MemberId,
     to: MemberId,
     request: v1::AppendEntriesRequest,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     if request.read_answers.len() > READS_MAX {
         return Err(MalformedMessageError("read_answers: too many"));
     }
@@ -305,7 +311,7 @@ pub(crate) fn append_entries_from_wire(
         id: answer.id,
         index: (!answer.refused).then_some(OperationIndex(answer.operation_index)),
     });
-    let body = AppendEntries {
+    let body = ReplicaAppendEntries {
         previous,
         previous_hash: request.previous_running_hash,
         entries: entries.into(),
@@ -315,12 +321,12 @@ pub(crate) fn append_entries_from_wire(
         minimum_election_timeout: Duration::from_micros(request.minimum_election_timeout_micros),
         read_answers: read_responses.collect(),
     };
-    Ok(Message {
+    Ok(ReplicaMessage {
         from,
         to,
         term,
         level,
-        body: Body::AppendEntries(body),
+        body: ReplicaMessageBody::AppendEntries(body),
         attachment: wall_clock_from_wire(request.header.as_ref()),
     })
 }
@@ -363,7 +369,7 @@ pub(crate) fn append_response_from_wire(
     from: MemberId,
     to: MemberId,
     response: v1::AppendEntriesResponse,
-) -> Result<Message, MalformedMessageError> {
+) -> Result<ReplicaMessage, MalformedMessageError> {
     if response.read_requests.len() > READS_MAX {
         return Err(MalformedMessageError("read_requests: too many"));
     }
@@ -405,12 +411,12 @@ pub(crate) fn append_response_from_wire(
             level => Some(feature_level(level)?),
         },
     };
-    Ok(Message {
+    Ok(ReplicaMessage {
         from,
         to,
         term: Term(response.term),
         level,
-        body: Body::AppendEntriesResponse(body),
+        body: ReplicaMessageBody::AppendEntriesResponse(body),
         attachment: wall_clock_from_wire(response.header.as_ref()),
     })
 }
@@ -439,8 +445,10 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
     use prost::Message as _;
-    use raftlog_application::attributes::{self, Submitter};
-    use raftlog_application::entry::{Entry, Operation, Operations, Payload, SessionStamp, Submission};
+    use raftlog_application::attributes::{self, SubmitterIdentity};
+    use raftlog_application::entry::{
+        LogEntry, Payload, PlainOperation, SessionStamp, Submission, SubmissionOperations,
+    };
     use raftlog_raft::membership::{Configuration, Member};
 
     use super::*;
@@ -494,9 +502,9 @@ mod tests {
         let operation = (proptest::collection::vec(any::<u8>(), 1..64), session);
         let submission =
             (operation.clone(), "[a-z]{0,3}", 1..4_usize).prop_map(|((data, session), text, count)| {
-                let envelope = attributes::Envelope::new(&text, []).unwrap();
-                let operations = Operations::new(&vec![(envelope, data.into()); count]).unwrap();
-                let submitter = Submitter::new(text.into()).unwrap();
+                let envelope = attributes::OperationEnvelope::new(&text, []).unwrap();
+                let operations = SubmissionOperations::new(&vec![(envelope, data.into()); count]).unwrap();
+                let submitter = SubmitterIdentity::new(text.into()).unwrap();
                 Payload::Submission(Submission {
                     session,
                     ..Submission::new(operations, submitter, UnixMicros(7))
@@ -509,7 +517,7 @@ mod tests {
             any::<u64>().prop_map(|executed_through| Payload::ExecutionProgress {
                 executed_through: OperationIndex(executed_through)
             }),
-            operation.prop_map(|(data, session)| Payload::Operation(Operation {
+            operation.prop_map(|(data, session)| Payload::Operation(PlainOperation {
                 data: Bytes::from(data),
                 session
             })),
@@ -524,7 +532,7 @@ mod tests {
         ]
     }
 
-    fn append_entries() -> impl Strategy<Value = AppendEntries> {
+    fn append_entries() -> impl Strategy<Value = ReplicaAppendEntries> {
         let entries = proptest::collection::vec((payload(), 3_u64.., any::<u64>()), 0..8);
         let numbers = (
             0_u64..1 << 40,
@@ -546,14 +554,14 @@ mod tests {
                     entries
                         .into_iter()
                         .zip(index + 1..)
-                        .map(|((payload, operation, hash), log_index)| Entry {
+                        .map(|((payload, operation, hash), log_index)| LogEntry {
                             log_index: LogIndex(log_index),
                             term: Term(term),
                             operation_index: OperationIndex(operation),
                             running_hash: hash,
                             payload,
                         });
-                AppendEntries {
+                ReplicaAppendEntries {
                     previous,
                     previous_hash,
                     entries: entries.collect::<Vec<_>>().into(),
@@ -581,7 +589,7 @@ mod tests {
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
-                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append), attachment: CLOCK })
+                Ok(ReplicaMessage { from, to, term: Term(TERM), level: LEVEL, body: ReplicaMessageBody::AppendEntries(append), attachment: CLOCK })
             );
         }
 
@@ -618,23 +626,23 @@ mod tests {
             transfer: false,
             last,
         };
-        let message = Message {
+        let message = ReplicaMessage {
             from,
             to,
             term: Term(TERM),
             level: LEVEL,
-            body: Body::RequestVote(vote),
+            body: ReplicaMessageBody::RequestVote(vote),
             attachment: CLOCK,
         };
         let wire = request_vote_to_wire(envelope(), vote);
         assert_eq!(request_vote_from_wire(from, to, &wire), Ok(message));
         for answer in [VoteAnswer::Refused, VoteAnswer::Granted, VoteAnswer::GrantedIfAll] {
             let wire = vote_to_wire(envelope(), true, answer);
-            let body = Body::Vote {
+            let body = ReplicaMessageBody::Vote {
                 pre_vote: true,
                 answer,
             };
-            let message = Message {
+            let message = ReplicaMessage {
                 from,
                 to,
                 term: Term(TERM),
@@ -648,7 +656,7 @@ mod tests {
             position: last,
             running_hash: u64::MAX - 5,
         };
-        let message = |body| Message {
+        let message = |body| ReplicaMessage {
             from,
             to,
             term: Term(0),
@@ -658,10 +666,10 @@ mod tests {
         };
         let wire = compare_hash_to_wire(envelope(), comparison);
         let read = compare_hash_from_wire(from, to, &wire);
-        assert_eq!(read, Ok(message(Body::Compare(comparison))));
+        assert_eq!(read, Ok(message(ReplicaMessageBody::Compare(comparison))));
         let wire = compared_to_wire(envelope(), comparison);
         let read = compared_from_wire(from, to, &wire);
-        assert_eq!(read, Ok(message(Body::Compared(comparison))));
+        assert_eq!(read, Ok(message(ReplicaMessageBody::Compared(comparison))));
         for conflict in [
             None,
             Some(Conflict {
@@ -693,10 +701,10 @@ mod tests {
                 reserved_bytes: conflict.map(|_| 2 << 20),
             };
             let wire = append_response_to_wire(envelope(), response.clone());
-            let body = Body::AppendEntriesResponse(response);
+            let body = ReplicaMessageBody::AppendEntriesResponse(response);
             assert_eq!(
                 append_response_from_wire(from, to, wire),
-                Ok(Message {
+                Ok(ReplicaMessage {
                     from,
                     to,
                     term: Term(TERM),
@@ -797,7 +805,7 @@ mod tests {
     #[test]
     fn messages_of_earlier_and_later_versions_are_accepted() {
         let (_, from, to) = ids();
-        let append = AppendEntries {
+        let append = ReplicaAppendEntries {
             previous: LogPosition {
                 index: LogIndex(7),
                 term: Term(2),
@@ -821,7 +829,7 @@ mod tests {
         };
         assert_eq!(
             (message.level, message.body),
-            (LEVEL, Body::AppendEntries(append))
+            (LEVEL, ReplicaMessageBody::AppendEntries(append))
         );
         let earlier = v1::AppendEntriesResponse {
             header: Some(header(ids().0, from, to)),
@@ -829,7 +837,7 @@ mod tests {
             ..Default::default()
         };
         let message = append_response_from_wire(from, to, earlier.clone()).unwrap();
-        let Body::AppendEntriesResponse(response) = message.body else {
+        let ReplicaMessageBody::AppendEntriesResponse(response) = message.body else {
             panic!("a response")
         };
         assert_eq!(

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftlog_application::entry::{Entry, Operation, Payload};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalOptions};
 
@@ -61,12 +61,12 @@ fn bare(path: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
     Ok(times)
 }
 
-fn entry(log_index: u64, bytes: usize) -> Entry {
-    let payload = Payload::Operation(Operation {
+fn entry(log_index: u64, bytes: usize) -> LogEntry {
+    let payload = Payload::Operation(PlainOperation {
         data: Bytes::from(vec![b'x'; bytes]),
         session: None,
     });
-    Entry {
+    LogEntry {
         log_index: LogIndex(log_index),
         term: Term(1),
         operation_index: OperationIndex(log_index),
@@ -99,7 +99,7 @@ fn appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
 
 fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
     let mut disk = FileDisk::open(directory)?;
-    let (mut wal, _) = Wal::<Entry>::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
+    let (mut wal, _) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     let start = Instant::now();
     while wal.disk_bytes() < bytes {
         let next = wal.last_index().0 + 1;
@@ -116,7 +116,7 @@ fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
     drop(wal);
     let start = Instant::now();
     let mut records = 0_u64;
-    let (_, recovery) = Wal::<Entry>::open(&mut disk, WalOptions::new(1), &mut |visit| {
+    let (_, recovery) = Wal::<LogEntry>::open(&mut disk, WalOptions::new(1), &mut |visit| {
         records += u64::from(matches!(visit, Visit::Record(_)));
         Ok(())
     })?;
@@ -137,7 +137,7 @@ fn resident() -> String {
     line.map_or_else(|| "unknown".to_owned(), |value| value.trim().to_owned())
 }
 
-fn drive(wal: &mut Wal<Entry>, disk: &mut FileDisk) -> Result<(), Box<dyn Error>> {
+fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileDisk) -> Result<(), Box<dyn Error>> {
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
         wal.complete(id, result)?;

@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use raftlog_application::codec::DecodeError;
-use raftlog_application::entry::Entry;
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::LogIndex;
 
 use crate::error::{Problem, Refusal};
@@ -38,16 +38,16 @@ pub(crate) fn decode_stored<R: Record>(index: u64, body: Bytes) -> Result<R, Pro
     }
 }
 
-impl Record for Entry {
+impl Record for LogEntry {
     type Index = LogIndex;
-    type Error = DecodeError;
+    type Error = LogDecodeError;
 
     fn index(&self) -> LogIndex {
         self.log_index
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        Entry::encode(self, out);
+        LogEntry::encode(self, out);
     }
 
     fn bytes_hint(&self) -> usize {
@@ -55,6 +55,6 @@ impl Record for Entry {
     }
 
     fn decode(from: Bytes) -> Result<Self, Self::Error> {
-        Entry::decode(from)
+        LogEntry::decode(from)
     }
 }

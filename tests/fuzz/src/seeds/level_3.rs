@@ -1,9 +1,9 @@
 //! The seeds with submissions and attributes.
 
 use prost::Message as _;
-use raftlog_application::attributes::{Envelope, Submitter};
-use raftlog_application::entry::{Entry, Operations, Payload, SessionStamp, Submission};
-use raftlog_application::keys::{Digest, KeyStamp};
+use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+use raftlog_application::entry::{LogEntry, Payload, SessionStamp, Submission, SubmissionOperations};
+use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchiveObjectFormat, ArchivePosition};
 use raftlog_archive::snapshot::NodeSnapshotMetadata;
@@ -50,19 +50,19 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
 }
 
 /// The raise of the level, a plain operation in a session, and two operations with a key.
-fn log() -> (Vec<Entry>, ReplicatedState) {
-    let submission = |operations: &[(Envelope, &'static str)], submitter: &'static str| {
+fn log() -> (Vec<LogEntry>, ReplicatedState) {
+    let submission = |operations: &[(OperationEnvelope, &'static str)], submitter: &'static str| {
         let operations: Vec<_> = operations
             .iter()
             .map(|(envelope, data)| (envelope.clone(), (*data).into()))
             .collect();
         Submission::new(
-            Operations::new(&operations).expect("they are small"),
-            Submitter::new(submitter.into()).expect("it is short"),
+            SubmissionOperations::new(&operations).expect("they are small"),
+            SubmitterIdentity::new(submitter.into()).expect("it is short"),
             UnixMicros(1_800_000_000_000_000),
         )
     };
-    let envelope = |subject| Envelope::new(subject, [("type", "paid")]).expect("it is valid");
+    let envelope = |subject| OperationEnvelope::new(subject, [("type", "paid")]).expect("it is valid");
     let payloads = [
         Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
         Payload::Submission(Submission {
@@ -71,12 +71,12 @@ fn log() -> (Vec<Entry>, ReplicatedState) {
                 sequence: 1,
                 acknowledged_through: 0,
             }),
-            ..submission(&[(Envelope::default(), "plain")], "")
+            ..submission(&[(OperationEnvelope::default(), "plain")], "")
         }),
         Payload::Submission(Submission {
-            key: Some(Box::new(KeyStamp {
-                key: Digest([1, 2]),
-                content: Digest([3, 4]),
+            key: Some(Box::new(IdempotencyKeyStamp {
+                key: KeyDigest([1, 2]),
+                content: KeyDigest([3, 4]),
             })),
             ..submission(
                 &[(envelope("orders/1"), "one"), (envelope("orders/2"), "two")],
@@ -210,7 +210,7 @@ fn replicator_submissions() -> Vec<u8> {
 fn replicator_packed() -> Vec<u8> {
     use replicator::kind;
     let entries = log().0;
-    let feed = |entries: &[Entry], first, commit| {
+    let feed = |entries: &[LogEntry], first, commit| {
         let feed = ToReplicator::Feed {
             operations: PackedOperations::new(entries.iter(), OperationIndex(first)),
             commit: OperationIndex(commit),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use raftlog_application::entry::Payload;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::Changes;
+use raftlog_application::table::ReplicatedTableDelta;
 use raftlog_consumers::Request;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::consumers_control::Event;
@@ -28,7 +28,11 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         Payload::FeatureLevel(FeatureLevel::CONSUMERS),
     );
     replicated_state.apply(&raise);
-    let checkpoint = replicated_state.next_entry(LogIndex(2), Term(1), Payload::Table(Arc::new(table())));
+    let checkpoint = replicated_state.next_entry(
+        LogIndex(2),
+        Term(1),
+        Payload::ConsumerCheckpoint(Arc::new(table())),
+    );
     replicated_state.apply(&checkpoint);
     let mut state = Vec::new();
     replicated_state.encode(&mut state);
@@ -128,8 +132,8 @@ fn declared() -> Vec<u8> {
 }
 
 /// The table that [`declared`] leaves.
-fn table() -> Changes {
-    Changes(consumers::run(&declared()).groups_after("").collect())
+fn table() -> ReplicatedTableDelta {
+    ReplicatedTableDelta(consumers::run(&declared()).groups_after("").collect())
 }
 
 /// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and the leader hands over.
@@ -171,7 +175,7 @@ fn loaded() -> Vec<u8> {
 }
 
 /// The chunks that load a table value by value.
-pub(super) fn single_values(table: Changes) -> Vec<Chunk> {
+pub(super) fn single_values(table: ReplicatedTableDelta) -> Vec<Chunk> {
     let values = table.0.into_iter().flat_map(|change| change.values);
     let values = values.map(|(key, value)| {
         let length = u8::try_from(key.len()).expect("the key is short");

@@ -8,7 +8,7 @@ mod level_5;
 use std::path::Path;
 
 use prost::Message as _;
-use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_history::OperationRecord;
 use raftlog_proto::v1;
@@ -98,13 +98,13 @@ fn identity() -> Vec<u8> {
 }
 
 /// An entry of each kind, as a leader of term 1 appends them.
-fn log() -> Vec<Entry> {
+fn log() -> Vec<LogEntry> {
     log_and_replicated_state().0
 }
 
-fn log_and_replicated_state() -> (Vec<Entry>, ReplicatedState) {
+fn log_and_replicated_state() -> (Vec<LogEntry>, ReplicatedState) {
     let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
-    let operation = raftlog_application::entry::Operation {
+    let operation = raftlog_application::entry::PlainOperation {
         data: "operation-1".into(),
         session: Some(raftlog_application::entry::SessionStamp {
             client_id: "client".into(),
@@ -145,7 +145,7 @@ fn joint() -> Configuration {
         .expect("a leaving voter is a member without a vote")
 }
 
-fn encoded(entry: &Entry) -> Vec<u8> {
+fn encoded(entry: &LogEntry) -> Vec<u8> {
     let mut bytes = Vec::new();
     entry.encode(&mut bytes);
     bytes
@@ -199,7 +199,7 @@ fn first_operation() -> LogOperation {
 }
 
 /// A batch of the log, in the format that the documentation of the log describes.
-fn wal_batch(entries: &[Entry]) -> Vec<u8> {
+fn wal_batch(entries: &[LogEntry]) -> Vec<u8> {
     let item = |kind: u8, numbers: &[u64], bytes: &[u8]| {
         let mut item = vec![kind];
         numbers
@@ -358,7 +358,7 @@ fn from(kind: u8, other: u8) -> u8 {
     kind | (other << 5)
 }
 
-fn wire_entry(entry: Entry) -> v1::Entry {
+fn wire_entry(entry: LogEntry) -> v1::Entry {
     use v1::entry::Kind;
     let kind = match entry.payload {
         Payload::Noop => Kind::Noop(v1::Noop {}),
@@ -377,7 +377,7 @@ fn wire_entry(entry: Entry) -> v1::Entry {
                 acknowledged_through: stamp.acknowledged_through,
             })
         }
-        Payload::Submission(_) | Payload::Parking { .. } | Payload::Table(_) => {
+        Payload::Submission(_) | Payload::Parking { .. } | Payload::ConsumerCheckpoint(_) => {
             unreachable!("these are sent in packed_entries")
         }
         Payload::SessionOpened => Kind::SessionOpened(v1::SessionOpened {}),
@@ -456,7 +456,7 @@ fn node_follower() -> Vec<u8> {
         ..Default::default()
     };
     let mut data = vec![2];
-    let follows = |entry: Entry| Chunk::new(kind::FOLLOWS, wire_entry(entry).encode_to_vec());
+    let follows = |entry: LogEntry| Chunk::new(kind::FOLLOWS, wire_entry(entry).encode_to_vec());
     let mut more: Vec<Chunk> = log().into_iter().map(follows).collect();
     more.push(Chunk::new(kind::RESTART, ""));
     more.extend(comparison());

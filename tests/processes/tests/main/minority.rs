@@ -1,8 +1,8 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
 use processes::cluster::{Cluster, Options};
-use raftlog_application::attributes::Envelope;
-use raftlog_application::entry::{Entry, Operations, Payload};
+use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::entry::{LogEntry, Payload, SubmissionOperations};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::OperationIndex;
 use std::path::Path;
@@ -13,14 +13,15 @@ use crate::forged;
 /// node itself cannot detect it. Returns the last running hash.
 fn forge(directory: &Path, index: u64) -> u64 {
     let mut last = 0;
-    forged::rewrite(directory, |entries: &mut Vec<Entry>, _| {
+    forged::rewrite(directory, |entries: &mut Vec<LogEntry>, _| {
         let mut replicated_state = ReplicatedState::default();
         for entry in entries.iter_mut() {
             let mut payload = entry.payload.clone();
             if let (true, Payload::Submission(submission)) =
                 (entry.operation_index == OperationIndex(index), &mut payload)
             {
-                submission.operations = Operations::new(&[(Envelope::default(), "forged".into())]).unwrap();
+                submission.operations =
+                    SubmissionOperations::new(&[(OperationEnvelope::default(), "forged".into())]).unwrap();
             }
             *entry = replicated_state.next_entry(entry.log_index, entry.term, payload);
             replicated_state.apply(entry);

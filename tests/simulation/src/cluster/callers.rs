@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::entry::{PlainOperation, SessionStamp};
 use raftlog_client::pure::{Queue, Sequences, Ticket};
-use raftlog_core::{Committed, Refusal};
+use raftlog_core::{CommittedProposal, ProposalRejection};
 use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
@@ -160,12 +160,16 @@ impl Cluster {
         self.last_request += 1;
         let id = self.last_request;
         self.requests
-            .insert(id, Request::Shared(Operation { data, session }));
+            .insert(id, Request::Shared(PlainOperation { data, session }));
         self.deliver(Duration::ZERO, Target::Node(to, None), Happening::Submit(id));
     }
 
     /// A refused operation is repeated at the next turn.
-    pub(super) fn call_answered(&mut self, data: &Bytes, result: &Result<Committed, Refusal>) {
+    pub(super) fn call_answered(
+        &mut self,
+        data: &Bytes,
+        result: &Result<CommittedProposal, ProposalRejection>,
+    ) {
         if let Ok(committed) = result
             && self.callers.end(data)
         {

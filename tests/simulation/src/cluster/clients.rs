@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::Operation;
-use raftlog_core::{Committed, Refusal, RequestId};
+use raftlog_application::entry::PlainOperation;
+use raftlog_core::{CommittedProposal, ProposalRejection, RequestId};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 
@@ -164,7 +164,11 @@ impl Cluster {
     }
 
     /// Judges the response of a node, and delivers it to the client unless it is lost.
-    pub(super) fn send_response(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
+    pub(super) fn send_response(
+        &mut self,
+        id: RequestId,
+        result: Result<CommittedProposal, ProposalRejection>,
+    ) {
         if let Some(Request::Measured { sent, .. }) = self.requests.get(&id) {
             self.measured.push(result.map(|_| self.now - *sent));
             self.requests.remove(&id);
@@ -173,7 +177,10 @@ impl Cluster {
         match (&result, self.requests.get(&id)) {
             (
                 Ok(committed),
-                Some(request @ (Request::Operation { data, .. } | Request::Shared(Operation { data, .. }))),
+                Some(
+                    request
+                    @ (Request::Operation { data, .. } | Request::Shared(PlainOperation { data, .. })),
+                ),
             ) => {
                 let index = committed.operation_index;
                 let verdict = self.invariants.acknowledged(data, index);
@@ -185,33 +192,39 @@ impl Cluster {
             (_, Some(&Request::Append(attempt))) => self.judge_attempt(attempt, &result),
             _ => {}
         }
-        if result == Err(Refusal::SessionExpired) {
+        if result == Err(ProposalRejection::SessionExpired) {
             let verdict = self.invariants.expired(self.options.bounds.sessions_max);
             self.judge(verdict);
         }
         if let Err(refusal) = &result {
             self.count(match refusal {
-                Refusal::NotLeader { .. } => Seen::RefusedNotLeader,
-                Refusal::NotAppended(_) | Refusal::ForeignSession => Seen::RefusedNotAppended,
-                Refusal::InvalidOperation(_) => Seen::ConditionInvalid,
-                Refusal::SequenceReused(_) => Seen::SequenceReused,
-                Refusal::FeatureUnavailable(..) => Seen::FeatureUnavailable,
-                Refusal::ConditionFailed { .. } => Seen::ConditionFailed,
-                Refusal::ConditionTooOld { .. } => Seen::ConditionTooOld,
-                Refusal::KeyReused(_) => Seen::KeyReused,
-                Refusal::KeysFull => Seen::KeysFull,
-                Refusal::Backpressure => Seen::RefusedBackpressure,
-                Refusal::DiskFull => Seen::RefusedDiskFull,
-                Refusal::LogFull => Seen::RefusedLogFull,
-                Refusal::SessionExpired => Seen::RefusedExpired,
-                Refusal::SequenceForgotten => Seen::RefusedForgotten,
-                Refusal::LeadershipLost => Seen::LeadershipLost,
+                ProposalRejection::NotLeader { .. } => Seen::RefusedNotLeader,
+                ProposalRejection::NotAppended(_) | ProposalRejection::ForeignSession => {
+                    Seen::RefusedNotAppended
+                }
+                ProposalRejection::InvalidOperation(_) => Seen::ConditionInvalid,
+                ProposalRejection::SequenceReused(_) => Seen::SequenceReused,
+                ProposalRejection::FeatureUnavailable(..) => Seen::FeatureUnavailable,
+                ProposalRejection::ConditionFailed { .. } => Seen::ConditionFailed,
+                ProposalRejection::ConditionTooOld { .. } => Seen::ConditionTooOld,
+                ProposalRejection::KeyReused(_) => Seen::KeyReused,
+                ProposalRejection::KeysFull => Seen::KeysFull,
+                ProposalRejection::Backpressure => Seen::RefusedBackpressure,
+                ProposalRejection::DiskFull => Seen::RefusedDiskFull,
+                ProposalRejection::LogFull => Seen::RefusedLogFull,
+                ProposalRejection::SessionExpired => Seen::RefusedExpired,
+                ProposalRejection::SequenceForgotten => Seen::RefusedForgotten,
+                ProposalRejection::LeadershipLost => Seen::LeadershipLost,
             });
         }
         self.deliver(Duration::ZERO, Target::World, Happening::Response(id, result));
     }
 
-    pub(super) fn receive_response(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
+    pub(super) fn receive_response(
+        &mut self,
+        id: RequestId,
+        result: Result<CommittedProposal, ProposalRejection>,
+    ) {
         let Some(request) = self.requests.get(&id).cloned() else {
             return;
         };
@@ -256,7 +269,7 @@ impl Cluster {
     }
 
     /// Retries a refused request. Without a session, an operation that may have been appended is not retried.
-    fn refused(&mut self, id: RequestId, request: &Request, refusal: &Refusal) {
+    fn refused(&mut self, id: RequestId, request: &Request, refusal: &ProposalRejection) {
         let (number, sequence) = match request {
             Request::Operation { client, sequence, .. } => (*client, *sequence),
             Request::OpenSession { client } => (*client, 0),
@@ -273,22 +286,22 @@ impl Cluster {
         {
             return;
         }
-        if *refusal == Refusal::SessionExpired {
+        if *refusal == ProposalRejection::SessionExpired {
             self.tell(|| format!("the session of client {number} has expired"));
             return self.client(number).session_expired();
         }
-        if *refusal == Refusal::LeadershipLost && self.client(number).session == Session::None {
+        if *refusal == ProposalRejection::LeadershipLost && self.client(number).session == Session::None {
             self.client(number).pending.remove(&sequence);
             return;
         }
         // With memory for few sessions, they may forget an answer that was lost on its way.
-        if *refusal == Refusal::SequenceForgotten && self.options.expires_sessions() {
+        if *refusal == ProposalRejection::SequenceForgotten && self.options.expires_sessions() {
             self.client(number).pending.remove(&sequence);
             return;
         }
         let delay = self.span(Duration::from_millis(500));
         match refusal {
-            Refusal::NotLeader { leader: Some(leader) } if !self.one_in(4) => {
+            ProposalRejection::NotLeader { leader: Some(leader) } if !self.one_in(4) => {
                 self.submit_at(number, sequence, leader.node, Duration::ZERO);
             }
             _ => {

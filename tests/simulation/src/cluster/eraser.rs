@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::Operations;
-use raftlog_core::{Input, Proposal, Request};
+use raftlog_application::entry::SubmissionOperations;
+use raftlog_core::{Input, Proposal, ProposalBatch};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicate_log::erasure::ErasureSelection;
@@ -97,14 +97,14 @@ impl Cluster {
         self.last_request += 1;
         let proposal = Proposal {
             id: self.last_request,
-            operations: Some(Operations::new(&[(envelope, data)]).expect("it is small")),
+            operations: Some(SubmissionOperations::new(&[(envelope, data)]).expect("it is small")),
             ..Proposal::default()
         };
         self.invariants.submissions.begin(proposal.clone());
         self.show_wall_clock(leader);
-        let request = Request {
+        let request = ProposalBatch {
             needs_attributes: true,
-            ..Request::of([proposal])
+            ..ProposalBatch::of([proposal])
         };
         self.command(leader, Input::Submit(request));
     }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::{Entry, Hashes, Operations, Payload, running_hash};
+use raftlog_application::entry::{ChainedHashes, LogEntry, Payload, SubmissionOperations, running_hash};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
@@ -130,14 +130,14 @@ impl Cluster {
 }
 
 /// Reads the entries and the last state of a log.
-fn read(disk: &mut MemoryDisk) -> Option<(Vec<Entry>, Bytes)> {
+fn read(disk: &mut MemoryDisk) -> Option<(Vec<LogEntry>, Bytes)> {
     let identity = Identity::load(disk).ok()??;
     let options = WalOptions::new(identity.log_owner().get());
-    let mut entries = Vec::<Entry>::new();
+    let mut entries = Vec::<LogEntry>::new();
     let mut state = Bytes::new();
     let opened = Wal::open(disk, options, &mut |visit| {
         match visit {
-            Visit::Truncate(from) => entries.retain(|entry: &Entry| entry.log_index < from),
+            Visit::Truncate(from) => entries.retain(|entry: &LogEntry| entry.log_index < from),
             Visit::Record(entry) => entries.push(entry),
             Visit::State(last) => state = last,
         }
@@ -148,8 +148,8 @@ fn read(disk: &mut MemoryDisk) -> Option<(Vec<Entry>, Bytes)> {
 }
 
 /// Changes an operation, and the running hashes of all later entries.
-fn change(entries: &mut [Entry], changed: OperationIndex) {
-    let mut hashes = Hashes::default();
+fn change(entries: &mut [LogEntry], changed: OperationIndex) {
+    let mut hashes = ChainedHashes::default();
     for entry in entries {
         let after = entry.operation_index - entry.operation_count();
         match &mut entry.payload {
@@ -168,7 +168,7 @@ fn change(entries: &mut [Entry], changed: OperationIndex) {
                         (envelope, if index == changed { "forged".into() } else { data })
                     })
                     .collect();
-                submission.operations = Operations::new(&operations).expect("they are small");
+                submission.operations = SubmissionOperations::new(&operations).expect("they are small");
                 if operations.len() > 1 {
                     submission.before = hashes;
                 }
@@ -183,7 +183,7 @@ fn change(entries: &mut [Entry], changed: OperationIndex) {
     }
 }
 
-fn write(disk: &mut MemoryDisk, entries: Vec<Entry>, state: Bytes) {
+fn write(disk: &mut MemoryDisk, entries: Vec<LogEntry>, state: Bytes) {
     let identity = Identity::load(disk)
         .ok()
         .flatten()

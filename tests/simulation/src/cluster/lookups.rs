@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_application::entry::ContentHash;
-use raftlog_core::{Found, Input, LookupId, RequestId};
+use raftlog_core::{Input, RequestId, SubjectLookupId, SubjectLookupResponse};
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 
 use super::Cluster;
@@ -43,7 +43,7 @@ impl Cluster {
                 let counts = last > condition.unchanged_since && last >= first_index;
                 if counts { last } else { OperationIndex(0) }
             });
-            Found {
+            SubjectLookupResponse {
                 last_indexes: last_indexes.collect(),
                 first_index,
                 searched_through,
@@ -61,7 +61,12 @@ impl Cluster {
         self.agenda.add(at, target, Happening::Found(lookup.id, found));
     }
 
-    pub(super) fn subjects_found(&mut self, number: NodeNumber, id: LookupId, found: Option<Found>) {
+    pub(super) fn subjects_found(
+        &mut self,
+        number: NodeNumber,
+        id: SubjectLookupId,
+        found: Option<SubjectLookupResponse>,
+    ) {
         self.count(match found {
             _ if !self.leads(number) => Seen::LookupOutdated,
             Some(_) => Seen::LookupAnswered,
@@ -69,7 +74,7 @@ impl Cluster {
         });
         let now = self.shown(number);
         if let Some(process) = &mut self.pod(number).node {
-            let lookups = |raft: &raftlog_application::Replica| raft.condition_counts().1;
+            let lookups = |raft: &raftlog_application::RaftReplica| raft.condition_counts().1;
             let before = process.node.raft().map(lookups);
             process.node.handle(now, Input::SubjectsFound { id, found });
             if before > Some(0) && process.node.raft().map(lookups) == before {

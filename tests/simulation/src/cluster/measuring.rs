@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_core::RequestId;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_time::MonotonicTime;
@@ -95,7 +95,8 @@ impl Cluster {
         let Some(leader) = self.leader().and_then(raft) else {
             return false;
         };
-        let is_behind = |other: &Replica| other.commit() < leader.commit() || other.term() != leader.term();
+        let is_behind =
+            |other: &RaftReplica| other.commit() < leader.commit() || other.term() != leader.term();
         let all = self
             .numbers()
             .all(|number| raft(number).is_some_and(|other| !is_behind(other)));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_core::{Change, Input, MembershipChange};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
@@ -210,7 +210,7 @@ impl Cluster {
     }
 
     /// The node with the highest commit index among those that must make progress.
-    pub(super) fn latest_raft(&self) -> Option<&Replica> {
+    pub(super) fn latest_raft(&self) -> Option<&RaftReplica> {
         let rafts = self.core.iter().filter_map(|number| {
             let process = self.pods[number].node.as_ref()?;
             process.node.raft()

@@ -34,7 +34,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use raftlog_application::keys::KEYS_PER_SESSION;
-use raftlog_core::{Refusal, RequestId};
+use raftlog_core::{ProposalRejection, RequestId};
 use raftlog_planted::Bug;
 use raftlog_raft::RoleName;
 use raftlog_raft::feature::{FeatureLevel, Supports};
@@ -124,7 +124,7 @@ pub struct Cluster {
     last_request: RequestId,
     last_stream: u64,
     /// Results of [`Request::Measured`].
-    measured: Vec<Result<Duration, Refusal>>,
+    measured: Vec<Result<Duration, ProposalRejection>>,
     /// The highest index that any client knows to be committed.
     known: OperationIndex,
     /// The last tick of each pod: its term, and the clock time of the pod.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::consensus::{AppendEntries, Body, Message};
+use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaMessage, ReplicaMessageBody};
 use raftlog_core::{
     Input, Notice, Output, PeerReport, Proposal, Query, ReplicatorEvent, RequestId, StreamEnd,
 };
@@ -74,7 +74,7 @@ impl Cluster {
             Happening::Message { cluster, message, .. }
                 if is_new
                     && node.member_id() == message.to
-                    && matches!(message.body, Body::AppendEntries(_)) =>
+                    && matches!(message.body, ReplicaMessageBody::AppendEntries(_)) =>
             {
                 self.invite(number, cluster, message.level);
             }
@@ -169,7 +169,7 @@ impl Cluster {
         }
         self.count(Seen::MessageDelivered);
         if let Input::Message(message) = &input
-            && matches!(message.body, Body::RequestVote(_))
+            && matches!(message.body, ReplicaMessageBody::RequestVote(_))
         {
             self.report_removal(number, from, message.from);
         }
@@ -210,7 +210,7 @@ impl Cluster {
         if let (Some(proposal), Some(process)) = (proposal, &mut self.pod(number).node) {
             process
                 .node
-                .handle(now, Input::Submit(raftlog_core::Request::of([proposal])));
+                .handle(now, Input::Submit(raftlog_core::ProposalBatch::of([proposal])));
         }
     }
 
@@ -220,9 +220,9 @@ impl Cluster {
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
                 now,
-                Input::Submit(raftlog_core::Request {
+                Input::Submit(raftlog_core::ProposalBatch {
                     needs_attributes: true,
-                    ..raftlog_core::Request::of(request)
+                    ..raftlog_core::ProposalBatch::of(request)
                 }),
             );
         }
@@ -311,7 +311,7 @@ impl Cluster {
         }
     }
 
-    fn send(&mut self, from: NodeNumber, message: &Message) {
+    fn send(&mut self, from: NodeNumber, message: &ReplicaMessage) {
         self.count_message(message);
         if self.options.prints_messages {
             let to = self.members.get(&message.to).copied().unwrap_or_default();
@@ -405,13 +405,13 @@ impl Cluster {
         }
     }
 
-    fn count_message(&mut self, message: &Message) {
+    fn count_message(&mut self, message: &ReplicaMessage) {
         match &message.body {
-            Body::Vote {
+            ReplicaMessageBody::Vote {
                 pre_vote: true,
                 answer: VoteAnswer::Refused,
             } => self.count(Seen::PreVoteRefused),
-            Body::Vote {
+            ReplicaMessageBody::Vote {
                 pre_vote: false,
                 answer,
             } => self.count(match answer {
@@ -419,11 +419,13 @@ impl Cluster {
                 VoteAnswer::GrantedIfAll => Seen::VoteGrantedIfAll,
                 VoteAnswer::Refused => Seen::VoteRefused,
             }),
-            Body::Compared(_) => self.count(Seen::Compared),
-            Body::AppendEntriesResponse(response) if response.conflict.is_some() => {
+            ReplicaMessageBody::Compared(_) => self.count(Seen::Compared),
+            ReplicaMessageBody::AppendEntriesResponse(response) if response.conflict.is_some() => {
                 self.count(Seen::Conflicted);
             }
-            Body::AppendEntriesResponse(response) if response.full.log => self.count(Seen::LogFull),
+            ReplicaMessageBody::AppendEntriesResponse(response) if response.full.log => {
+                self.count(Seen::LogFull)
+            }
             _ => {}
         }
     }
@@ -677,12 +679,12 @@ impl Cluster {
 }
 
 /// Describes a message without the content of its entries.
-fn describe(body: &Body) -> String {
-    let Body::AppendEntries(request) = body else {
+fn describe(body: &ReplicaMessageBody) -> String {
+    let ReplicaMessageBody::AppendEntries(request) = body else {
         return format!("{body:?}");
     };
     let entries = request.entries.len();
-    let without_entries = AppendEntries {
+    let without_entries = ReplicaAppendEntries {
         entries: Vec::new().into(),
         ..request.clone()
     };

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::Replica;
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::{LogEntry, Payload};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::RoleName;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
@@ -121,7 +121,7 @@ impl Cluster {
         let forgotten = process
             .node
             .raft()
-            .map(|raft| raft.log().state().session_answers_forgotten());
+            .map(|raft| raft.log().state().session_responses_forgotten());
         if forgotten.is_some_and(|forgotten| forgotten > process.answers_forgotten) {
             process.answers_forgotten = forgotten.unwrap_or_default();
             self.count(Seen::AnswersForgotten);
@@ -260,7 +260,7 @@ fn observe_changes(
     seen: &mut Invariants,
     member: MemberId,
     number: NodeNumber,
-    raft: &Replica,
+    raft: &RaftReplica,
     times: &RangeInclusive<UnixMicros>,
 ) -> Result<LogIndex, crate::verdict::Violation> {
     let log = raft.log();
@@ -302,7 +302,7 @@ fn observe_changes(
         seen_replicated_state(log.replicated_state())
     })?;
     let version = raft.configuration().version;
-    let is_configuration = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
+    let is_configuration = |entry: &LogEntry| matches!(entry.payload, Payload::Configuration(_));
     seen.configuration_of_log(member, version, log.entry(version).map(is_configuration))?;
     let persisted = raft.persisted_index().min(log.last().index);
     seen.persisted(member, number, persisted, log.operation_index_at(persisted));
@@ -317,7 +317,7 @@ fn observe_changes(
 }
 
 /// The last entry of the known log that is unchanged. An equal term is sufficient, as log matching has been checked.
-fn unchanged_through(seen: &Invariants, member: MemberId, log: &Log) -> LogIndex {
+fn unchanged_through(seen: &Invariants, member: MemberId, log: &ReplicaLog) -> LogIndex {
     let mut index = seen.known(member).0.min(log.last().index);
     while index > LogIndex(0) && log.term_at(index) != seen.known_term(member, index) {
         index = index - 1;
@@ -341,7 +341,7 @@ fn seen_replicated_state(replicated_state: &ReplicatedState) -> SeenState {
     }
 }
 
-fn seen_base(log: &Log) -> SeenBase {
+fn seen_base(log: &ReplicaLog) -> SeenBase {
     let base = log.base();
     SeenBase {
         index: base.position.index,
@@ -351,7 +351,7 @@ fn seen_base(log: &Log) -> SeenBase {
     }
 }
 
-fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
+fn seen_entry(log: &ReplicaLog, index: LogIndex) -> SeenEntry {
     let entry = log.entry(index).expect("new entries are in memory");
     let mut session = entry
         .session()
@@ -377,7 +377,7 @@ fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
         operations,
         submission,
         checkpoint: match &entry.payload {
-            Payload::Table(changes) => Some(Arc::clone(changes)),
+            Payload::ConsumerCheckpoint(changes) => Some(Arc::clone(changes)),
             _ => None,
         },
         executed_through: match entry.payload {
@@ -393,7 +393,7 @@ fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
 pub(super) fn observe_restart(
     seen: &mut Invariants,
     member: MemberId,
-    raft: &Replica,
+    raft: &RaftReplica,
     is_aware: bool,
 ) -> Verdict {
     let log = raft.log();

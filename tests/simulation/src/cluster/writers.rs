@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::Envelope;
-use raftlog_application::entry::{Operations, SessionStamp};
-use raftlog_application::keys::{Digest, KeyStamp};
-use raftlog_core::{Committed, Condition, Proposal, Refusal, RequestId};
+use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::entry::{SessionStamp, SubmissionOperations};
+use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
+use raftlog_core::{AppendCondition, CommittedProposal, Proposal, ProposalRejection, RequestId};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 use rand::RngExt;
@@ -139,7 +139,7 @@ impl Cluster {
             let reused = earlier.map(|earlier| self.invariants.submissions.get(earlier));
             let key = reused
                 .and_then(|it| it.key)
-                .map_or(Digest([number, 0]), |stamp| stamp.key);
+                .map_or(KeyDigest([number, 0]), |stamp| stamp.key);
             let sequence = reused
                 .and_then(|it| it.session.as_ref())
                 .map_or(sequence, |stamp| stamp.sequence);
@@ -155,9 +155,9 @@ impl Cluster {
                         acknowledged_through: 0,
                     }
                 }),
-                key: (protection == Protection::Keys).then_some(KeyStamp {
+                key: (protection == Protection::Keys).then_some(IdempotencyKeyStamp {
                     key,
-                    content: Digest([number, 1]),
+                    content: KeyDigest([number, 1]),
                 }),
                 untraced_content: None,
                 submitter: submitter(writer),
@@ -167,7 +167,7 @@ impl Cluster {
         self.writer(writer).pending.insert(sequence, (number, now));
     }
 
-    fn any_content(&mut self, number: u64) -> (Operations, Vec<Condition>) {
+    fn any_content(&mut self, number: u64) -> (SubmissionOperations, Vec<AppendCondition>) {
         let most = if self.one_in(16) {
             self.options.operations_max
         } else {
@@ -175,7 +175,7 @@ impl Cluster {
         };
         let subjects = [self.any_subject(number), self.any_subject(number)];
 
-        let operations: Vec<(Envelope, Bytes)> = (0..self.random.random_range(1..=most))
+        let operations: Vec<(OperationEnvelope, Bytes)> = (0..self.random.random_range(1..=most))
             .map(|at| {
                 let subject = if self.one_in(8) { "" } else { &subjects[at % 2] };
                 let mut data = format!("w{number}-{at}");
@@ -185,14 +185,18 @@ impl Cluster {
                     headers[0].1 = &data;
                 }
                 let headers = &headers[self.random.random_range(0..=headers.len())..];
-                let envelope = Envelope::new(subject, headers.iter().copied()).expect("the texts are valid");
+                let envelope =
+                    OperationEnvelope::new(subject, headers.iter().copied()).expect("the texts are valid");
                 (envelope, data.into())
             })
             .collect();
         let conditions = (0..[0, 1, 1, 2][self.random.random_range(0..4)])
             .map(|at| self.any_condition(subjects[at].clone()))
             .collect();
-        (Operations::new(&operations).expect("they are small"), conditions)
+        (
+            SubmissionOperations::new(&operations).expect("they are small"),
+            conditions,
+        )
     }
 
     fn any_subject(&mut self, number: u64) -> String {
@@ -203,7 +207,7 @@ impl Cluster {
         }
     }
 
-    fn any_condition(&mut self, subject: String) -> Condition {
+    fn any_condition(&mut self, subject: String) -> AppendCondition {
         let read = self.known;
         let unchanged_since = match self.random.random_range(0..16) {
             0 => read + self.random.random_range(1..20),
@@ -212,7 +216,7 @@ impl Cluster {
             5..10 => read,
             _ => self.invariants.submissions.last_of(&subject, read),
         };
-        Condition {
+        AppendCondition {
             subject,
             unchanged_since,
         }
@@ -234,7 +238,11 @@ impl Cluster {
     }
 
     /// Judges an answer when the node sends it.
-    pub(super) fn judge_attempt(&mut self, attempt: Attempt, result: &Result<Committed, Refusal>) {
+    pub(super) fn judge_attempt(
+        &mut self,
+        attempt: Attempt,
+        result: &Result<CommittedProposal, ProposalRejection>,
+    ) {
         let latest = *self.wall_clocks.plausible(self.now).end();
         let submissions = &mut self.invariants.submissions;
         let verdict = match result {
@@ -248,7 +256,7 @@ impl Cluster {
         let append = submissions.get(attempt.number);
         let is_new = first > attempt.committed;
         let has_key = append.key.is_some();
-        let count = append.operations.as_ref().map_or(0, Operations::count);
+        let count = append.operations.as_ref().map_or(0, SubmissionOperations::count);
         for (seen, occurs) in [
             (Seen::SubmissionAcknowledged, true),
             (Seen::LargeSubmission, is_new && count > 16),
@@ -264,7 +272,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn attempt_answered(&mut self, attempt: Attempt, result: &Result<Committed, Refusal>) {
+    pub(super) fn attempt_answered(
+        &mut self,
+        attempt: Attempt,
+        result: &Result<CommittedProposal, ProposalRejection>,
+    ) {
         let Attempt {
             writer,
             sequence,
@@ -280,7 +292,7 @@ impl Cluster {
                 .get(number)
                 .operations
                 .as_ref()
-                .map_or(0, Operations::count);
+                .map_or(0, SubmissionOperations::count);
             self.known = self.known.max(committed.operation_index + (count - 1));
         }
         let now = self.now;
@@ -301,18 +313,18 @@ impl Cluster {
                 own.remembered.truncate(REMEMBERED_MAX);
             }
             // It reads again, and decides anew. The sequence is still free.
-            Err(Refusal::ConditionFailed { .. }) if !gives_up && !has_healed => {
+            Err(ProposalRejection::ConditionFailed { .. }) if !gives_up && !has_healed => {
                 self.begin_submission(writer, sequence);
             }
             // These may last for the rest of the run.
-            Err(Refusal::FeatureUnavailable(..) | Refusal::KeysFull) if gives_up => {}
+            Err(ProposalRejection::FeatureUnavailable(..) | ProposalRejection::KeysFull) if gives_up => {}
             Ok(_)
             | Err(
-                Refusal::ConditionFailed { .. }
-                | Refusal::ConditionTooOld { .. }
-                | Refusal::InvalidOperation(_)
-                | Refusal::KeyReused(_)
-                | Refusal::SequenceReused(_),
+                ProposalRejection::ConditionFailed { .. }
+                | ProposalRejection::ConditionTooOld { .. }
+                | ProposalRejection::InvalidOperation(_)
+                | ProposalRejection::KeyReused(_)
+                | ProposalRejection::SequenceReused(_),
             ) => {}
             Err(_) => {
                 own.pending.insert(sequence, (number, now));

@@ -33,7 +33,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_application::table::{Changes, Table};
+use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{ConsumerRejection, Response};
 use raftlog_time::{MonotonicTime, UnixMicros};
@@ -62,8 +62,8 @@ struct Moment {
 #[derive(Debug)]
 struct Sent {
     number: u64,
-    before: Table,
-    changes: Arc<Changes>,
+    before: ReplicatedTable,
+    changes: Arc<ReplicatedTableDelta>,
 }
 
 /// Everything about consumers that outlives a replicator.
@@ -76,7 +76,7 @@ pub(crate) struct World {
     pub(crate) coverage: Coverage,
     pub(crate) prints_story: bool,
     /// The empty table, and the table after each committed checkpoint.
-    tables: Vec<Table>,
+    tables: Vec<ReplicatedTable>,
     /// The checkpoints since the last that was committed.
     sent: Vec<Sent>,
     last_sent: u64,
@@ -94,7 +94,7 @@ impl World {
             service: None,
             coverage: Coverage::default(),
             prints_story: false,
-            tables: vec![Table::default()],
+            tables: vec![ReplicatedTable::default()],
             sent: Vec::new(),
             last_sent: 0,
             committed: BTreeSet::new(),
@@ -103,17 +103,17 @@ impl World {
     }
 
     /// The committed table.
-    pub(crate) fn table(&self) -> &Table {
+    pub(crate) fn table(&self) -> &ReplicatedTable {
         &self.tables[self.tables.len() - 1]
     }
 
     /// The table after this many checkpoints.
-    pub(crate) fn table_at(&self, revision: u64) -> Option<&Table> {
+    pub(crate) fn table_at(&self, revision: u64) -> Option<&ReplicatedTable> {
         self.tables.get(usize::try_from(revision).ok()?)
     }
 
     /// Returns the number of the checkpoint.
-    fn send(&mut self, before: Table, changes: Arc<Changes>) -> u64 {
+    fn send(&mut self, before: ReplicatedTable, changes: Arc<ReplicatedTableDelta>) -> u64 {
         self.last_sent += 1;
         let number = self.last_sent;
         self.sent.push(Sent {
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Takes the next checkpoint that the cluster has committed.
-    pub(crate) fn commit(&mut self, changes: &Changes) -> Verdict {
+    pub(crate) fn commit(&mut self, changes: &ReplicatedTableDelta) -> Verdict {
         let mut table = self.table().clone();
         let sent = self.sent.drain(..);
         let numbers: Vec<_> = sent
@@ -185,7 +185,7 @@ impl World {
     }
 }
 
-fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, StoredConsumer>, Violation> {
+fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, Violation> {
     stored::decode(table).map_err(|error| Violation {
         invariant: "the table of consumers is valid",
         what: format!("{error}: {table:?}"),

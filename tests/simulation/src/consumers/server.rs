@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::Table;
+use raftlog_application::table::ReplicatedTable;
 use raftlog_consumers::stored::StoredConsumer;
 use raftlog_consumers::{
     CHECKPOINT_INTERVAL, ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits,
@@ -68,7 +68,7 @@ enum Handover {
 #[derive(Debug, Default)]
 struct Epoch {
     /// With all checkpoints that were sent.
-    table: Table,
+    table: ReplicatedTable,
     models: BTreeMap<Arc<str>, Model>,
     is_full: bool,
     /// The highest first index that a read has reported.
@@ -85,7 +85,7 @@ struct Epoch {
 pub(crate) struct Server {
     core: ConsumerCore,
     limits: ConsumerLimits,
-    loaded: Table,
+    loaded: ReplicatedTable,
     epoch: Epoch,
     /// The node's latest report of the time of the log, and when it came. `None` below feature level 5.
     log_time: Option<(UnixMicros, MonotonicTime)>,
@@ -101,7 +101,7 @@ impl Server {
         Self {
             core: ConsumerCore::new(limits, planted, world.clients.random.random()),
             limits,
-            loaded: Table::default(),
+            loaded: ReplicatedTable::default(),
             epoch: Epoch::default(),
             log_time: None,
             calls: BTreeMap::new(),

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
 use raftlog_executors::scheduler::{BatchLimit, ExecutorRetryPolicy, OnFailure, SchedulerConfig};
 use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -134,9 +134,9 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(LogOperation, O
     while operations.len() < OPERATIONS {
         let (subject, poison) = one_of(random, subjects);
         for _ in 0..random.random_range(1..=burst_max) {
-            let attributes = Attributes {
-                envelope: Envelope::new(subject, []).expect("the subject is valid"),
-                ..Attributes::default()
+            let attributes = OperationAttributes {
+                envelope: OperationEnvelope::new(subject, []).expect("the subject is valid"),
+                ..OperationAttributes::default()
             };
             let operation = LogOperation {
                 index: OperationIndex(operations.len() as u64 + 1),

@@ -170,7 +170,7 @@ impl DuplicateCandidatePool {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::FEW_HEADERS_MAX;
+    use raftlog_application::attributes::LEGACY_HEADERS_MAX;
 
     use super::super::operation::tests::{logged, operation};
     use super::*;
@@ -191,13 +191,13 @@ mod tests {
 
     #[test]
     fn copy_without_room_below_level_5_is_recognized() {
-        let mut sent = operation(FEW_HEADERS_MAX, 1, 1);
+        let mut sent = operation(LEGACY_HEADERS_MAX, 1, 1);
         sent.remove_excess_mark();
         let copy = logged(&sent, 8);
-        assert_eq!(copy.headers.len(), FEW_HEADERS_MAX);
+        assert_eq!(copy.headers.len(), LEGACY_HEADERS_MAX);
         let mut pool = DuplicateCandidatePool::default();
         pool.add(&copy);
-        assert!(pool.claim_equal(&operation(FEW_HEADERS_MAX, 1, 1)).is_some());
+        assert!(pool.claim_equal(&operation(LEGACY_HEADERS_MAX, 1, 1)).is_some());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use raftlog_application::attributes::{
-    Envelope, FEW_HEADERS_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, check_subject,
+    HEADERS_BYTES_MAX, HEADERS_MAX, LEGACY_HEADERS_MAX, OperationEnvelope, check_subject,
 };
 use raftlog_client::NewOperation;
 use raftlog_proto::OPERATION_BYTES_MAX;
@@ -74,7 +74,8 @@ impl ImportSequencer {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let envelope = Envelope::new(&printed.subject, headers).with_context(|| invalid_field(&printed))?;
+        let envelope =
+            OperationEnvelope::new(&printed.subject, headers).with_context(|| invalid_field(&printed))?;
         ensure!(
             !printed.data.is_empty(),
             "`data` is empty, and an operation needs at least 1 byte"
@@ -127,7 +128,8 @@ fn invalid_field(printed: &PrintedOperation) -> String {
         return quoted("subject");
     }
     let mut headers = printed.headers.iter();
-    match headers.find(|(name, value)| Envelope::new("", [(name.as_str(), value.as_str())]).is_err()) {
+    match headers.find(|(name, value)| OperationEnvelope::new("", [(name.as_str(), value.as_str())]).is_err())
+    {
         Some((name, _)) => quoted(&format!("headers.{name}")),
         None => quoted("headers"),
     }
@@ -153,7 +155,7 @@ impl ImportOperation {
     /// The name of the added header, if it alone exceeds the limit of a cluster below feature level 5.
     pub(super) fn excess_mark(&self) -> Option<&'static str> {
         match self.mark {
-            ImportMarkHeader::Added(name) if self.headers.len() == FEW_HEADERS_MAX + 1 => Some(name),
+            ImportMarkHeader::Added(name) if self.headers.len() == LEGACY_HEADERS_MAX + 1 => Some(name),
             _ => None,
         }
     }

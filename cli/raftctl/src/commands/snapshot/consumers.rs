@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::Changes;
+use raftlog_application::table::ReplicatedTableDelta;
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_core::SavedSnapshot;
 use raftlog_raft::ids::LogIndex;
@@ -20,7 +20,7 @@ pub(super) fn with_positions_at_end(encoded: &Bytes, last: LogIndex, caught_up: 
         };
         state
             .table
-            .apply(&Changes(vec![after.change(name, Some(before))]));
+            .apply(&ReplicatedTableDelta(vec![after.change(name, Some(before))]));
     }
     let mut changed = Vec::with_capacity(encoded.len());
     state.encode(&mut changed);

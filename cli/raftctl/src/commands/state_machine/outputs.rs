@@ -1,7 +1,7 @@
 //! The outputs of the first instance. The test appends them to the log as a leader would, and compares other instances with them.
 
 use anyhow::{anyhow, bail, ensure};
-use raftlog_application::attributes::Submitter;
+use raftlog_application::attributes::SubmitterIdentity;
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
 use super::instance::StateMachineInstance;
@@ -9,7 +9,7 @@ use crate::text::quote;
 
 /// Whether the operation is an output.
 pub(super) fn is_output(operation: &AppliedOperation) -> bool {
-    operation.submitter == Submitter::state_machine().as_str()
+    operation.submitter == SubmitterIdentity::state_machine().as_str()
 }
 
 /// The outputs in a state's queue have the numbers above `appended`, through `last`.
@@ -44,7 +44,7 @@ impl ReferenceOutputs {
             data: output.data,
             subject: output.subject,
             headers: output.headers,
-            submitter: Submitter::state_machine().as_str().to_owned(),
+            submitter: SubmitterIdentity::state_machine().as_str().to_owned(),
             ..AppliedOperation::default()
         })
     }

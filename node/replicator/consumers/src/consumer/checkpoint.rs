@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::Change;
+use raftlog_application::table::TableGroupChange;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
@@ -108,7 +108,7 @@ impl Consumer {
         now: MonotonicTime,
         bytes_left: usize,
         context: &ConsumerContext,
-    ) -> Option<Change> {
+    ) -> Option<TableGroupChange> {
         let current = self.to_stored(context);
         plant!(context.planted, ClosedQueueStaysStored, let current = {
             let mut rows = self.stored.as_ref().map(|stored| stored.rows.clone()).unwrap_or_default();

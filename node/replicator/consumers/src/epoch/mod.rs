@@ -10,8 +10,10 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use raftlog_application::codec::DecodeError;
-use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Table};
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::{
+    CHANGES_BYTES_MAX, ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange,
+};
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::EpochCheckpoint;
@@ -96,9 +98,9 @@ impl ConsumerEpoch {
     pub(crate) fn begin(
         now: MonotonicTime,
         number: u64,
-        table: &Table,
+        table: &ReplicatedTable,
         context: &mut ConsumerContext,
-    ) -> Result<Self, DecodeError> {
+    ) -> Result<Self, LogDecodeError> {
         let consumers = stored::decode(table)?.into_iter();
         let consumers =
             consumers.map(|(name, stored)| (Arc::clone(&name), Consumer::load(now, name, stored, context)));
@@ -332,10 +334,10 @@ impl ConsumerEpoch {
     /// longest ago. The change of one consumer is never split.
     fn checkpoint(&mut self, now: MonotonicTime, context: &mut ConsumerContext) {
         let deleted = std::mem::take(&mut self.deleted);
-        let mut changes = Changes(
+        let mut changes = ReplicatedTableDelta(
             deleted
                 .iter()
-                .map(|name| Change::replacing(name, &Group::new()))
+                .map(|name| TableGroupChange::replacing(name, &TableGroup::new()))
                 .collect(),
         );
         let mut bytes = changes.bytes();
@@ -351,7 +353,7 @@ impl ConsumerEpoch {
                 // Its change does not fit.
                 break;
             }
-            bytes += change.as_ref().map_or(0, Change::bytes);
+            bytes += change.as_ref().map_or(0, TableGroupChange::bytes);
             changes.0.extend(change);
         }
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);

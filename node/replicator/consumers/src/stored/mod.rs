@@ -26,8 +26,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::attributes::check_subject;
-use raftlog_application::codec::DecodeError;
-use raftlog_application::table::{CHANGES_BYTES_MAX, Change, GROUPS_MAX, Group, Table};
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::table::{
+    CHANGES_BYTES_MAX, GROUPS_MAX, ReplicatedTable, TableGroup, TableGroupChange,
+};
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
@@ -73,17 +75,17 @@ pub struct StoredConsumer {
 }
 
 /// The consumers of a table, by name.
-pub fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, StoredConsumer>, DecodeError> {
+pub fn decode(table: &ReplicatedTable) -> Result<BTreeMap<Arc<str>, StoredConsumer>, LogDecodeError> {
     let consumers = table.groups().map(|(name, group)| {
-        check_name(name).map_err(|_| DecodeError::Field("name of a consumer"))?;
+        check_name(name).map_err(|_| LogDecodeError::Field("name of a consumer"))?;
         Ok((Arc::clone(name), StoredConsumer::decode(group)?))
     });
     consumers.collect()
 }
 
 /// Checks that the table is no larger than checkpoints can make it: each consumer has to fit into one checkpoint.
-pub(crate) fn check_size(table: &Table) -> Result<(), DecodeError> {
-    let fits = |group: &Group| {
+pub(crate) fn check_size(table: &ReplicatedTable) -> Result<(), LogDecodeError> {
+    let fits = |group: &TableGroup| {
         let sizes = group
             .iter()
             .map(|(key, value)| LENGTHS_BYTES + key.len() + value.len());
@@ -92,7 +94,7 @@ pub(crate) fn check_size(table: &Table) -> Result<(), DecodeError> {
     let is_valid = table.groups().len() <= GROUPS_MAX && table.groups().all(|(_, group)| fits(group));
     is_valid
         .then_some(())
-        .ok_or(DecodeError::Field("size of the table"))
+        .ok_or(LogDecodeError::Field("size of the table"))
 }
 
 impl StoredConsumer {
@@ -136,7 +138,7 @@ impl StoredConsumer {
     }
 
     /// Returns the change of the table that turns `before` into this consumer. Without `before`, the change replaces the whole group.
-    pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> Change {
+    pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> TableGroupChange {
         let mut values = BTreeMap::new();
         if before.is_none_or(|before| before.settings != self.settings) {
             let mut settings = self.settings.to_wire();
@@ -200,7 +202,7 @@ impl StoredConsumer {
                 values.insert(key(LEASE, subject), Some(lease.encode()));
             }
         }
-        let change = Change {
+        let change = TableGroupChange {
             name: Arc::clone(name),
             clears: before.is_none(),
             values,
@@ -213,20 +215,21 @@ impl StoredConsumer {
         }
     }
 
-    fn decode(group: &Group) -> Result<Self, DecodeError> {
+    fn decode(group: &TableGroup) -> Result<Self, LogDecodeError> {
         let settings = decode_settings(group);
         let position = group.get(POSITION).and_then(decode_index);
         let erasure = group.get(ERASURE).map_or(Some(OperationIndex(0)), decode_index);
         let update = group.get(UPDATE).map(|value| PendingFilterUpdate::decode(value));
-        let update = update.map(|update| update.ok_or(DecodeError::Field("update of a consumer")));
+        let update = update.map(|update| update.ok_or(LogDecodeError::Field("update of a consumer")));
         let shortening = group
             .get(DELAY_REDUCTION)
             .map(|value| PendingDelayReduction::decode(value));
-        let shortening = shortening.map(|it| it.ok_or(DecodeError::Field("requested delay of a consumer")));
+        let shortening =
+            shortening.map(|it| it.ok_or(LogDecodeError::Field("requested delay of a consumer")));
         let mut stored = Self {
-            settings: settings.ok_or(DecodeError::Field("settings of a consumer"))?,
-            position: position.ok_or(DecodeError::Field("position of a consumer"))?,
-            erasure: erasure.ok_or(DecodeError::Field("erasure of a consumer"))?,
+            settings: settings.ok_or(LogDecodeError::Field("settings of a consumer"))?,
+            position: position.ok_or(LogDecodeError::Field("position of a consumer"))?,
+            erasure: erasure.ok_or(LogDecodeError::Field("erasure of a consumer"))?,
             rows: BTreeMap::new(),
             leases: BTreeMap::new(),
             update: update.transpose()?,
@@ -245,7 +248,7 @@ impl StoredConsumer {
             .contains(&&**key)
             {
                 let added = stored.add_value_of_queue(key, value);
-                added.ok_or(DecodeError::Field("queue of a consumer"))?;
+                added.ok_or(LogDecodeError::Field("queue of a consumer"))?;
             }
         }
         Ok(stored)
@@ -273,7 +276,7 @@ impl StoredConsumer {
     }
 }
 
-fn decode_settings(group: &Group) -> Option<ValidatedConsumerSettings> {
+fn decode_settings(group: &TableGroup) -> Option<ValidatedConsumerSettings> {
     let given = v1::ConsumerSettings::decode(&**group.get(SETTINGS)?).ok()?;
     let mut settings = ValidatedConsumerSettings::new(String::new()).with(&given).ok()?;
     settings.delay = group

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::table::{Change, Changes, Table};
+use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta, TableGroupChange};
 use raftlog_consumers::stored::{self, StoredConsumer};
 use raftlog_consumers::{
     ConsumerApiCall, ConsumerCallId, ConsumerCore, ConsumerEffect, ConsumerLimits, ConsumerReadPurpose,
@@ -54,7 +54,7 @@ pub(crate) struct ConsumerFixture {
     by_subject: BTreeMap<String, Vec<u64>>,
     /// The oldest operation that is kept.
     pub(crate) first: u64,
-    table: Table,
+    table: ReplicatedTable,
     /// Whether the node commits checkpoints.
     pub(crate) commits: bool,
     uncommitted: Option<EpochCheckpoint>,
@@ -160,7 +160,7 @@ impl ConsumerFixture {
             log: Vec::new(),
             by_subject: BTreeMap::new(),
             first: 1,
-            table: Table::default(),
+            table: ReplicatedTable::default(),
             commits: true,
             uncommitted: None,
             checkpoints: Vec::new(),
@@ -217,10 +217,10 @@ impl ConsumerFixture {
         }
         let groups = self.table.groups();
         let parts: Vec<_> = groups
-            .map(|(name, group)| Change::replacing(name, group))
+            .map(|(name, group)| TableGroupChange::replacing(name, group))
             .collect();
         for part in parts {
-            self.control(ConsumersControl::Load(Arc::new(Changes(vec![part]))));
+            self.control(ConsumersControl::Load(Arc::new(ReplicatedTableDelta(vec![part]))));
         }
         self.control(ConsumersControl::Begin(self.now.0));
     }

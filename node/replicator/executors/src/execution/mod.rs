@@ -14,7 +14,7 @@ mod submission_end;
 use std::ops::Range;
 
 use anyhow::bail;
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::replicated_state::ParentCluster;
 use raftlog_history::{DiskReadPurpose, LogReadView, ReplicatorLog};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
@@ -322,7 +322,7 @@ impl ExecutionCore {
     pub fn check_state(
         &mut self,
         ours: ClusterId,
-        parent: Option<Parent>,
+        parent: Option<ParentCluster>,
         is_node_connected: bool,
         effects: &mut dyn ExecutionEffectSink,
     ) -> bool {

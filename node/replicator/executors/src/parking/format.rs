@@ -260,7 +260,7 @@ pub fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::parked::OperationState;
+    use raftlog_application::parked::ParkedOperationState;
 
     use super::*;
 
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn every_changed_or_missing_byte_is_noticed() {
         let mut set = ParkedSet::default();
-        set.set(OperationIndex(7), Some(OperationState::GivenUp));
+        set.set(OperationIndex(7), Some(ParkedOperationState::GivenUp));
         let manifest = ParkingManifest {
             on_leader: true,
             holds_parked: false,

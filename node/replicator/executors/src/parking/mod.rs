@@ -32,7 +32,7 @@ mod view;
 use std::sync::Arc;
 
 use anyhow::bail;
-use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_history::{LogReadView, ReplicatorDurableState};
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -99,7 +99,7 @@ struct ParkingEpoch {
     /// The set that clients are shown: `set` without the drops and skips of `undecided`.
     visible: ParkedSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
-    undecided: Vec<(DurabilityWait, Vec<(OperationIndex, OperationState)>)>,
+    undecided: Vec<(DurabilityWait, Vec<(OperationIndex, ParkedOperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(ReplicatorStreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
@@ -493,8 +493,8 @@ impl ParkingCore {
                     (index, Some(state))
                 }
                 SchedulerParkingChange::Executed(index) => (index, None),
-                SchedulerParkingChange::Dropped(index) => (index, Some(OperationState::Dropped)),
-                SchedulerParkingChange::Skipped(index) => (index, Some(OperationState::Skipped)),
+                SchedulerParkingChange::Dropped(index) => (index, Some(ParkedOperationState::Dropped)),
+                SchedulerParkingChange::Skipped(index) => (index, Some(ParkedOperationState::Skipped)),
             };
             if epoch.set.state(index) != state {
                 has_changed |= Arc::make_mut(&mut epoch.set).set(index, state);

@@ -1,6 +1,6 @@
 //! The view of the parked set that clients, administrators and the status get.
 
-use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_proto::v1::ExecutionOutcome;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::NotExecutedReason;
@@ -54,14 +54,15 @@ impl ParkedCounts {
         &mut self,
         set: &mut ParkedSet,
         index: OperationIndex,
-        after: Option<OperationState>,
+        after: Option<ParkedOperationState>,
         weight: u64,
     ) {
         let before = set.state(index);
         set.set(index, after);
-        let given_up = |state| u64::from(state == Some(OperationState::GivenUp));
-        let bytes =
-            |state: Option<OperationState>| weight * u64::from(state.is_some_and(OperationState::is_parked));
+        let given_up = |state| u64::from(state == Some(ParkedOperationState::GivenUp));
+        let bytes = |state: Option<ParkedOperationState>| {
+            weight * u64::from(state.is_some_and(ParkedOperationState::is_parked))
+        };
         *self = Self {
             given_up: (self.given_up + given_up(after)).saturating_sub(given_up(before)),
             bytes: (self.bytes + bytes(after)).saturating_sub(bytes(before)),
@@ -99,11 +100,11 @@ pub enum ParkingObstacle {
     FlagMissing,
 }
 
-pub(super) fn operation_state(state: ParkedState) -> OperationState {
+pub(super) fn operation_state(state: ParkedState) -> ParkedOperationState {
     match state {
-        ParkedState::Waiting => OperationState::Waiting,
-        ParkedState::Retrying => OperationState::Retrying,
-        ParkedState::GivenUp => OperationState::GivenUp,
+        ParkedState::Waiting => ParkedOperationState::Waiting,
+        ParkedState::Retrying => ParkedOperationState::Retrying,
+        ParkedState::GivenUp => ParkedOperationState::GivenUp,
     }
 }
 
@@ -216,7 +217,7 @@ impl ParkingCore {
             _ => Vec::new(),
         };
         indexes.sort_unstable();
-        let is_selected = move |(index, _): &(OperationIndex, OperationState)| match selection {
+        let is_selected = move |(index, _): &(OperationIndex, ParkedOperationState)| match selection {
             ParkedOperationSelection::Indexes(_) => indexes.binary_search(index).is_ok(),
             ParkedOperationSelection::Subject(subject) => self
                 .store
@@ -232,15 +233,15 @@ impl ParkingCore {
     }
 
     /// An operation without a copy has only its index and state.
-    pub(super) fn listed(&self, index: OperationIndex, state: OperationState) -> ListedParkedOperation {
+    pub(super) fn listed(&self, index: OperationIndex, state: ParkedOperationState) -> ListedParkedOperation {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
         let status = ParkedStatus {
             state: match state {
-                OperationState::Waiting => ParkedState::Waiting,
-                OperationState::Retrying => ParkedState::Retrying,
-                OperationState::GivenUp | OperationState::Dropped | OperationState::Skipped => {
-                    ParkedState::GivenUp
-                }
+                ParkedOperationState::Waiting => ParkedState::Waiting,
+                ParkedOperationState::Retrying => ParkedState::Retrying,
+                ParkedOperationState::GivenUp
+                | ParkedOperationState::Dropped
+                | ParkedOperationState::Skipped => ParkedState::GivenUp,
             },
             attempts: details.failures.attempts,
             error: details.failures.error,
@@ -276,7 +277,7 @@ impl ParkingCore {
     pub(super) fn count(&mut self) {
         let mut counts = ParkedCounts::without_sums(self.latest());
         for (index, state) in self.latest().parked_from(OperationIndex(0)) {
-            counts.given_up += u64::from(state == OperationState::GivenUp);
+            counts.given_up += u64::from(state == ParkedOperationState::GivenUp);
             counts.bytes += self.store.weight(index);
         }
         self.counts = counts;

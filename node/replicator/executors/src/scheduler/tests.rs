@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
 use raftlog_delivery::{AttemptOutcomes, DeliveryFailure, DeliverySuccess};
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::LogOperation;
@@ -54,10 +54,13 @@ impl SchedulerFixture {
             term: Term(1),
             running_hash: 0,
             data: "op".into(),
-            attributes: Some(Attributes {
-                envelope: Envelope::new(subject.to_ascii_lowercase().to_string().trim_matches('-'), [])
-                    .unwrap(),
-                ..Attributes::default()
+            attributes: Some(OperationAttributes {
+                envelope: OperationEnvelope::new(
+                    subject.to_ascii_lowercase().to_string().trim_matches('-'),
+                    [],
+                )
+                .unwrap(),
+                ..OperationAttributes::default()
             }),
             is_erased: subject.is_uppercase(),
         };

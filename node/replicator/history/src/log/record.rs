@@ -32,8 +32,8 @@ impl Record for OperationRecord {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::Attributes;
-    use raftlog_application::attributes::{Envelope, Submitter};
+    use raftlog_application::attributes::OperationAttributes;
+    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 
@@ -55,10 +55,10 @@ mod tests {
         assert_eq!(bytes, released);
         assert_eq!(OperationRecord::decode(bytes.into()).as_ref(), Ok(&record));
 
-        let attributes = Attributes {
-            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+        let attributes = OperationAttributes {
+            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(5),
-            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues: true,
             hash: 6,
         };

@@ -313,7 +313,7 @@ fn check_continuity(operation: &LogOperation, timed: TimedPosition) -> anyhow::R
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+    use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 
@@ -491,10 +491,10 @@ mod tests {
         continues: bool,
         data: &'static str,
     ) -> LogOperation {
-        let mut attributes = Attributes {
-            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+        let mut attributes = OperationAttributes {
+            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(time),
-            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues,
             hash: 0,
         };

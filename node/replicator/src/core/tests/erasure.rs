@@ -7,7 +7,9 @@ use raftlog_storage::{FileName, Op};
 
 use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
-use crate::core::{LogOperation, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction};
+use crate::core::{
+    LogOperation, ParentCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+};
 
 /// Commits an erasure of the operation with this index, and turns that into a tombstone in `log`.
 pub(super) fn erase(fixture: &mut ReplicatorFixture, log: &mut Vec<LogOperation>, index: u64) {
@@ -93,7 +95,7 @@ fn a_history_with_the_same_hashes_does_not_join_a_restore_with_other_stubs() {
     let log = events("order", 10);
     let mut fixture = sealed(&log, 1);
     fixture.restart_after_kill();
-    let parent = Parent {
+    let parent = ParentCluster {
         cluster: cluster(1),
         operation_index: log[9].index,
         running_hash: log[9].running_hash,

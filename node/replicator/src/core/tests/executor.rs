@@ -10,7 +10,7 @@ use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, ReplicatorFixture, cluster, fatal, follows, log, member};
 use crate::core::{
-    LogOperation, OperationPosition, OutgoingExecutorSnapshot, Parent, ReplicatorCoreConfig,
+    LogOperation, OperationPosition, OutgoingExecutorSnapshot, ParentCluster, ReplicatorCoreConfig,
     ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ReplicatorStreamId, StateSnapshot,
     ToReplicator,
 };
@@ -255,7 +255,7 @@ fn operations_at_a_disconnected_state_machine_count_as_not_executed() {
 
 #[test]
 fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
-    let parent = |index| Parent {
+    let parent = |index| ParentCluster {
         cluster: cluster(2),
         operation_index: index,
         running_hash: 5,
@@ -300,7 +300,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
 #[test]
 fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     let ours = log(&[1, 1, 2, 2]);
-    let parent = Parent {
+    let parent = ParentCluster {
         cluster: cluster(1),
         operation_index: OperationIndex(2),
         running_hash: ours[1].running_hash,

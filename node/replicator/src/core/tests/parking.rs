@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_executors::scheduler::{
     ExecutorAdminCommand, ExecutorCommandId, ParkedOperationSelection, ParkedState, ParkedStatus,
     SchedulerParkingChange, SchedulerReport,
@@ -95,7 +95,7 @@ fn mark(
     let set = parked.map(|indexes| {
         let mut set = ParkedSet::default();
         for &index in indexes {
-            set.set(OperationIndex(index), Some(OperationState::GivenUp));
+            set.set(OperationIndex(index), Some(ParkedOperationState::GivenUp));
         }
         Arc::new(set)
     });

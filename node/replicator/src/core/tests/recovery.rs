@@ -16,7 +16,8 @@ use super::rig::{NODE, ReplicatorFixture, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, kept, sealed};
 use super::snapshots::fetch;
 use crate::core::{
-    LogOperation, Parent, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction, ToReplicator,
+    LogOperation, ParentCluster, ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorStartAction,
+    ToReplicator,
 };
 
 fn fork_at(operation: &LogOperation) -> HistoryForkPoint {
@@ -53,7 +54,7 @@ fn continue_after(fixture: &mut ReplicatorFixture, fork: HistoryForkPoint) -> Sh
 fn only_a_sealed_history_is_kept_and_never_after_an_erasure() {
     let log = events("order", 15);
     let asked = |mut fixture: ReplicatorFixture, recovered: ClusterId| {
-        let parent = Parent {
+        let parent = ParentCluster {
             cluster: cluster(1),
             operation_index: log[13].index,
             running_hash: log[13].running_hash,

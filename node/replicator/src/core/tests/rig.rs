@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope, SubmitterIdentity};
 use raftlog_application::entry::running_hash;
 use raftlog_executors::{ExecutorEvent, ExecutorRequest};
 use raftlog_history::LogConfig;
@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 
 use crate::core::{
-    LogOperation, NodeHandshake, OperationPosition, Parent, ReplicatorCore, ReplicatorCoreConfig,
+    LogOperation, NodeHandshake, OperationPosition, ParentCluster, ReplicatorCore, ReplicatorCoreConfig,
     ReplicatorCoreEffect, ReplicatorCoreEvent, ReplicatorProgress, ReplicatorStartAction, ReplicatorStreamId,
     ToReplicator,
 };
@@ -75,10 +75,10 @@ pub(super) fn follows_in_submission(
     continues: bool,
     data: impl Into<Bytes>,
 ) -> LogOperation {
-    let mut attributes = Attributes {
-        envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+    let mut attributes = OperationAttributes {
+        envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
         time: UnixMicros(time),
-        submitter: Submitter::new("cn:billing".into()).unwrap(),
+        submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
         continues,
         hash: 0,
     };
@@ -321,7 +321,7 @@ impl ReplicatorFixture {
         cluster: ClusterId,
         member: MemberId,
         node: u32,
-        parent: Option<Parent>,
+        parent: Option<ParentCluster>,
     ) -> ReplicatorStreamId {
         let stream = self.next_stream();
         let hello = NodeHandshake {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http_body::Body as _;
 use prost::Message;
-use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
 use raftlog_history::reader::OperationReader;
 use raftlog_history::subjects::{MemtableLimits, SubjectIndex};
 use raftlog_proto::v1::operation_log_server::OperationLog as _;
@@ -54,10 +54,10 @@ fn operation(index: u64, subject: &str) -> LogOperation {
         term: Term(1),
         running_hash: index,
         data: "x".into(),
-        attributes: Some(Attributes {
-            envelope: Envelope::new(subject, []).unwrap(),
+        attributes: Some(OperationAttributes {
+            envelope: OperationEnvelope::new(subject, []).unwrap(),
             hash: index,
-            ..Attributes::default()
+            ..OperationAttributes::default()
         }),
         is_erased: false,
     }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::attributes::Envelope;
+use raftlog_application::attributes::OperationEnvelope;
 use raftlog_executors::AwaitedResults;
 use raftlog_history::ErasureAuditStatus;
 use raftlog_history::committed::CommittedLog;
@@ -287,11 +287,11 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<HashOperationsRequest>,
     ) -> Result<Response<HashOperationsResponse>, Status> {
-        let hashed_part: fn(&Envelope) -> Envelope =
+        let hashed_part: fn(&OperationEnvelope) -> OperationEnvelope =
             if request.metadata().contains_key(ACCEPTS_UNTRACED_HASHES) {
-                Envelope::untraced
+                OperationEnvelope::untraced
             } else {
-                Envelope::clone
+                OperationEnvelope::clone
             };
         let HashOperationsRequest { cluster_id, indexes } = request.into_inner();
         if indexes.len() > HASHED_OPERATIONS_MAX {

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::codec::{DecodeError, put_bytes};
+use crate::codec::{LogDecodeError, put_bytes};
 
 /// The longest subject, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 256;
 /// Maximum number of headers of an operation. A webhook may get each of them twice, and many servers accept 100 HTTP headers.
 pub const HEADERS_MAX: usize = 32;
 /// Maximum number of headers below feature level 5. Versions without that level cannot decode more.
-pub const FEW_HEADERS_MAX: usize = 16;
+pub const LEGACY_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
 /// The headers of W3C Trace Context. They may differ between the attempts of a submission.
@@ -21,11 +21,11 @@ const LENGTH_BYTES: usize = size_of::<u16>();
 const TEXTS_PER_HEADER: usize = 2;
 /// The size of a header's encoding without its texts.
 const HEADER_LENGTHS_BYTES: usize = TEXTS_PER_HEADER * LENGTH_BYTES;
-/// The longest encoding of an [`Envelope`].
+/// The longest encoding of an [`OperationEnvelope`].
 pub const ENVELOPE_BYTES_MAX: usize =
     LENGTH_BYTES + SUBJECT_BYTES_MAX + HEADER_LENGTHS_BYTES * HEADERS_MAX + HEADERS_BYTES_MAX;
 
-/// Why a subject or headers are refused. The texts leave out what the client sent.
+/// Why a subject or headers are rejected. The texts leave out what the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InvalidEnvelope {
     /// The subject is too long, or has a control character.
@@ -61,13 +61,13 @@ fn has_control(text: &str) -> bool {
     !is_printable && text.contains(char::is_control)
 }
 
-/// A valid subject and valid headers in their only encoding, so that equal envelopes have equal bytes and hashes. Without either, it is
-/// empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
+/// A valid subject and valid headers in their canonical encoding, so that equal envelopes have equal bytes and hashes. Without either, it
+/// is empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
 /// length (u16, little-endian).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Envelope(Option<Bytes>);
+pub struct OperationEnvelope(Option<Bytes>);
 
-impl Envelope {
+impl OperationEnvelope {
     /// Checks and encodes a subject, which may be empty, and headers in ascending order of their names.
     pub fn new<'a>(
         subject: &str,
@@ -89,13 +89,13 @@ impl Envelope {
     }
 
     /// Checks an encoding.
-    pub fn decode(from: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(from: Bytes) -> Result<Self, LogDecodeError> {
         Self::check(&from)?;
-        Ok(Self::checked(from))
+        Ok(Self::from_checked(from))
     }
 
-    pub(crate) fn check(mut from: &[u8]) -> Result<(), DecodeError> {
-        const INVALID: DecodeError = DecodeError::Field("subject or headers");
+    pub(crate) fn check(mut from: &[u8]) -> Result<(), LogDecodeError> {
+        const INVALID: LogDecodeError = LogDecodeError::Field("subject or headers");
         if from.is_empty() {
             return Ok(());
         }
@@ -108,8 +108,8 @@ impl Envelope {
         if from.is_empty() { Ok(()) } else { Err(INVALID) }
     }
 
-    /// Takes an encoding that has passed [`Envelope::check`].
-    pub(crate) fn checked(from: Bytes) -> Self {
+    /// Takes an encoding that has passed [`OperationEnvelope::check`].
+    pub(crate) fn from_checked(from: Bytes) -> Self {
         Self(Some(from).filter(|from| !from.is_empty()))
     }
 
@@ -118,7 +118,7 @@ impl Envelope {
         next_text(&mut self.as_bytes()).unwrap_or_default()
     }
 
-    /// Like a comparison with [`Envelope::subject`], without its second check of the text.
+    /// Like a comparison with [`OperationEnvelope::subject`], without its second check of the text.
     #[inline]
     pub fn has_subject(&self, subject: &str) -> bool {
         Self::subject_of(self.as_bytes()) == subject.as_bytes()
@@ -143,7 +143,7 @@ impl Envelope {
 
     pub(crate) fn has_many_headers_in(mut encoded: &[u8]) -> bool {
         let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded)).skip(1);
-        names_and_values.count() > TEXTS_PER_HEADER * FEW_HEADERS_MAX
+        names_and_values.count() > TEXTS_PER_HEADER * LEGACY_HEADERS_MAX
     }
 
     /// The same envelope without the headers `traceparent` and `tracestate`.
@@ -153,7 +153,7 @@ impl Envelope {
         Self::new(self.subject(), others).expect("a part of a valid envelope is valid")
     }
 
-    /// Whether an encoding has a header that [`Envelope::untraced`] removes.
+    /// Whether an encoding has a header that [`OperationEnvelope::untraced`] removes.
     pub(crate) fn is_traced(mut encoded: &[u8]) -> bool {
         let texts = std::iter::from_fn(|| next_bytes(&mut encoded));
         let mut names = texts.skip(1).step_by(TEXTS_PER_HEADER);
@@ -250,8 +250,8 @@ mod tests {
             ("bestellung/ä", &[("a-1", "ü"), ("b", "two words")]),
         ];
         for (subject, headers) in cases {
-            let envelope = Envelope::new(subject, headers.iter().copied()).unwrap();
-            let decoded = Envelope::decode(envelope.clone().into_bytes()).unwrap();
+            let envelope = OperationEnvelope::new(subject, headers.iter().copied()).unwrap();
+            let decoded = OperationEnvelope::decode(envelope.clone().into_bytes()).unwrap();
             assert_eq!(decoded, envelope);
             assert_eq!(
                 (decoded.subject(), &decoded.headers().collect::<Vec<_>>()[..]),
@@ -264,11 +264,12 @@ mod tests {
 
     #[test]
     fn each_limit_is_kept_to_the_byte() {
-        let new =
-            |subject: &str, headers: &[(&str, &str)]| Envelope::new(subject, headers.iter().copied()).err();
+        let new = |subject: &str, headers: &[(&str, &str)]| {
+            OperationEnvelope::new(subject, headers.iter().copied()).err()
+        };
         let names: Vec<String> = (10..43).map(|number| number.to_string()).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "")).collect();
-        for (refusal, expected) in [
+        for (rejection, expected) in [
             (new(&"s".repeat(256), &many[..32]), None),
             (new(&"s".repeat(257), &[]), Some(InvalidEnvelope::Subject)),
             (new("a\u{85}", &[]), Some(InvalidEnvelope::Subject)),
@@ -286,7 +287,7 @@ mod tests {
                 Some(InvalidEnvelope::HeaderOrder),
             ),
         ] {
-            assert_eq!(refusal, expected);
+            assert_eq!(rejection, expected);
         }
     }
 
@@ -299,7 +300,10 @@ mod tests {
             b"\x01\0a\x01\0b",
             b"\x01\0a\0",
         ] {
-            assert!(Envelope::decode(Bytes::from_static(bytes)).is_err(), "{bytes:?}");
+            assert!(
+                OperationEnvelope::decode(Bytes::from_static(bytes)).is_err(),
+                "{bytes:?}"
+            );
         }
     }
 }

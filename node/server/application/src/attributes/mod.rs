@@ -7,11 +7,11 @@ use bytes::{BufMut, Bytes};
 use raftlog_time::UnixMicros;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::{DecodeError, get_bytes, get_flag, get_u64, put_bytes};
+use crate::codec::{LogDecodeError, get_bytes, get_flag, get_u64, put_bytes};
 
 pub use envelope::{
-    ENVELOPE_BYTES_MAX, Envelope, FEW_HEADERS_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidEnvelope,
-    SUBJECT_BYTES_MAX, check_subject,
+    ENVELOPE_BYTES_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidEnvelope, LEGACY_HEADERS_MAX,
+    OperationEnvelope, SUBJECT_BYTES_MAX, check_subject,
 };
 
 /// The longest submitter, in bytes: the longest name in a certificate, after `uri:`.
@@ -25,16 +25,16 @@ const STATE_MACHINE: &[u8] = b"state-machine";
 
 /// The identity of the client that submitted an operation, such as `cn:billing`. The default is an anonymous client.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Submitter(Option<Bytes>);
+pub struct SubmitterIdentity(Option<Bytes>);
 
-impl Submitter {
+impl SubmitterIdentity {
     /// Checks that the identity is UTF-8 of at most [`SUBMITTER_BYTES_MAX`]. An empty identity is anonymous.
-    pub fn new(identity: Bytes) -> Result<Self, DecodeError> {
+    pub fn new(identity: Bytes) -> Result<Self, LogDecodeError> {
         if identity.is_empty() {
             return Ok(Self(None));
         }
         if identity.len() > SUBMITTER_BYTES_MAX || str::from_utf8(&identity).is_err() {
-            return Err(DecodeError::Field("submitter"));
+            return Err(LogDecodeError::Field("submitter"));
         }
         Ok(Self(Some(identity)))
     }
@@ -55,13 +55,13 @@ impl Submitter {
         str::from_utf8(self.as_bytes()).expect("a submitter was checked")
     }
 
-    /// Like [`Submitter::as_str`], without a second check.
+    /// Like [`SubmitterIdentity::as_str`], without a second check.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Like [`Submitter::as_bytes`], without a copy.
+    /// Like [`SubmitterIdentity::as_bytes`], without a copy.
     pub fn into_bytes(self) -> Bytes {
         self.0.unwrap_or_default()
     }
@@ -69,20 +69,20 @@ impl Submitter {
 
 /// The attributes of one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Attributes {
+pub struct OperationAttributes {
     /// Subject and headers.
-    pub envelope: Envelope,
+    pub envelope: OperationEnvelope,
     /// Never below the time of the previous operation.
     pub time: UnixMicros,
     /// The client that submitted the operation.
-    pub submitter: Submitter,
+    pub submitter: SubmitterIdentity,
     /// The next operation belongs to the same submission.
     pub continues: bool,
     /// [`attributes_hash`] over all operations through this operation.
     pub hash: u64,
 }
 
-impl Attributes {
+impl OperationAttributes {
     /// The hash that these attributes must have if those of the previous operation have `previous`.
     pub fn expected_hash(&self, previous: u64) -> u64 {
         attributes_hash(
@@ -109,26 +109,26 @@ impl Attributes {
         put_bytes(self.envelope.as_bytes(), out);
     }
 
-    /// Takes the output of [`Attributes::encode`] from the beginning of `from`, whose buffer it shares.
-    pub fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
+    /// Takes the output of [`OperationAttributes::encode`] from the beginning of `from`, whose buffer it shares.
+    pub fn decode(from: &mut Bytes) -> Result<Self, LogDecodeError> {
         Ok(Self {
             hash: get_u64(from)?,
             time: UnixMicros(get_u64(from)?),
             continues: get_flag(from, "end of a submission")?,
-            submitter: Submitter::new(get_bytes(from)?)?,
-            envelope: Envelope::decode(get_bytes(from)?)?,
+            submitter: SubmitterIdentity::new(get_bytes(from)?)?,
+            envelope: OperationEnvelope::decode(get_bytes(from)?)?,
         })
     }
 }
 
 /// The attributes hash after one more operation: XXH3-64 over `time u64, continues u8, length of the submitter u16` (little-endian), the
-/// submitter and the encoded [`Envelope`], seeded with the previous hash. It is 0 exactly before the first operation with attributes: 1
+/// submitter and the encoded [`OperationEnvelope`], seeded with the previous hash. It is 0 exactly before the first operation with attributes: 1
 /// stands for a result of 0.
 pub fn attributes_hash(
     previous: u64,
     time: UnixMicros,
     continues: bool,
-    submitter: &Submitter,
+    submitter: &SubmitterIdentity,
     envelope: &[u8],
 ) -> u64 {
     let submitter = submitter.as_bytes();

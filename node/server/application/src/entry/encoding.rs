@@ -7,9 +7,9 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 
-use super::{Entry, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp, Submission};
-use crate::codec::{DecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
-use crate::parked::Changes;
+use super::{LogEntry, OPERATION_BYTES_MAX, Payload, PlainOperation, SessionStamp, Submission};
+use crate::codec::{LogDecodeError, get_flag, get_text, get_u8, get_u16, get_u32, get_u64, put_text};
+use crate::parked::ParkedSetDelta;
 use crate::table;
 
 const KIND_NOOP: u8 = 1;
@@ -23,9 +23,9 @@ const KIND_RECOVERED: u8 = 7;
 const KIND_FEATURE_LEVEL: u8 = 8;
 const KIND_SUBMISSION: u8 = 9;
 const KIND_PARKING: u8 = 10;
-const KIND_TABLE: u8 = 11;
+const KIND_CONSUMER_CHECKPOINT: u8 = 11;
 
-impl Entry {
+impl LogEntry {
     /// Appends the encoding: little-endian, `log_index u64, term u64, operation_index u64, running_hash u64, kind u8`,
     /// and the fields of the kind.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -69,8 +69,8 @@ impl Entry {
                 out.put_u64_le(executed_through.0);
                 changes.encode(out);
             }
-            Payload::Table(changes) => {
-                out.put_u8(KIND_TABLE);
+            Payload::ConsumerCheckpoint(changes) => {
+                out.put_u8(KIND_CONSUMER_CHECKPOINT);
                 changes.encode(out);
             }
             Payload::Recovered {
@@ -88,17 +88,20 @@ impl Entry {
         }
     }
 
-    /// Decodes the output of [`Entry::encode`]; the operation's data shares the buffer.
-    pub fn decode(from: Bytes) -> Result<Self, DecodeError> {
+    /// Decodes the output of [`LogEntry::encode`]; the operation's data shares the buffer.
+    pub fn decode(from: Bytes) -> Result<Self, LogDecodeError> {
         Self::decode_after(from, None)
     }
 
-    /// Like [`Entry::decode`]. An entry of the same session as `previous` needs no memory for its client ID.
-    pub fn decode_after(mut from: Bytes, previous: Option<&Self>) -> Result<Self, DecodeError> {
+    /// Like [`LogEntry::decode`]. An entry of the same session as `previous` needs no memory for its client ID.
+    pub fn decode_after(mut from: Bytes, previous: Option<&Self>) -> Result<Self, LogDecodeError> {
         let from = &mut from;
         // The four numbers share one check of the length.
-        let [log_index, term, operation_index, running_hash] =
-            *from.as_chunks().0.first_chunk().ok_or(DecodeError::Short)?;
+        let [log_index, term, operation_index, running_hash] = *from
+            .as_chunks()
+            .0
+            .first_chunk()
+            .ok_or(LogDecodeError::Truncated)?;
         from.advance(4 * size_of::<u64>());
         let log_index = LogIndex(u64::from_le_bytes(log_index));
         let term = Term(u64::from_le_bytes(term));
@@ -111,7 +114,7 @@ impl Entry {
                 let likely_id = previous.and_then(Self::session).map(|stamp| &stamp.client_id);
                 let submission = Submission::decode(from, likely_id)?;
                 if operation_index.0 < submission.operations.count() {
-                    return Err(DecodeError::Field("operation index"));
+                    return Err(LogDecodeError::Field("operation index"));
                 }
                 Payload::Submission(submission)
             }
@@ -123,20 +126,22 @@ impl Entry {
             },
             KIND_PARKING => Payload::Parking {
                 executed_through: OperationIndex(get_u64(from)?),
-                changes: Arc::new(Changes::decode(from)?),
+                changes: Arc::new(ParkedSetDelta::decode(from)?),
             },
-            KIND_TABLE => Payload::Table(Arc::new(table::Changes::decode(from)?)),
+            KIND_CONSUMER_CHECKPOINT => {
+                Payload::ConsumerCheckpoint(Arc::new(table::ReplicatedTableDelta::decode(from)?))
+            }
             KIND_RECOVERED => Payload::Recovered {
-                parent: ClusterId::new(get_u64(from)?).ok_or(DecodeError::Field("parent"))?,
+                parent: ClusterId::new(get_u64(from)?).ok_or(LogDecodeError::Field("parent"))?,
                 configuration: decode_configuration(from)?,
             },
             KIND_FEATURE_LEVEL => Payload::FeatureLevel(
-                FeatureLevel::new(get_u8(from)?).ok_or(DecodeError::Field("feature level"))?,
+                FeatureLevel::new(get_u8(from)?).ok_or(LogDecodeError::Field("feature level"))?,
             ),
-            kind => return Err(DecodeError::Kind(kind)),
+            kind => return Err(LogDecodeError::Kind(kind)),
         };
         if from.has_remaining() {
-            return Err(DecodeError::Long(from.remaining()));
+            return Err(LogDecodeError::TrailingBytes(from.remaining()));
         }
         Ok(Self {
             log_index,
@@ -148,7 +153,7 @@ impl Entry {
     }
 }
 
-fn encode_operation(operation: &Operation, out: &mut Vec<u8>) {
+fn encode_operation(operation: &PlainOperation, out: &mut Vec<u8>) {
     match &operation.session {
         None => out.put_u16_le(0),
         Some(stamp) => {
@@ -160,7 +165,7 @@ fn encode_operation(operation: &Operation, out: &mut Vec<u8>) {
     out.put_slice(&operation.data);
 }
 
-fn decode_operation(from: &mut Bytes) -> Result<Operation, DecodeError> {
+fn decode_operation(from: &mut Bytes) -> Result<PlainOperation, LogDecodeError> {
     let client_id = get_text(from)?;
     let session = if client_id.is_empty() {
         None
@@ -173,9 +178,9 @@ fn decode_operation(from: &mut Bytes) -> Result<Operation, DecodeError> {
     };
     let data = from.split_to(from.len());
     if data.is_empty() || data.len() > OPERATION_BYTES_MAX {
-        return Err(DecodeError::Field("operation length"));
+        return Err(LogDecodeError::Field("operation length"));
     }
-    Ok(Operation { data, session })
+    Ok(PlainOperation { data, session })
 }
 
 pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<u8>) {
@@ -191,13 +196,13 @@ pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<
     }
 }
 
-pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<Configuration, DecodeError> {
+pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<Configuration, LogDecodeError> {
     let version = LogIndex(get_u64(from)?);
     let count = get_u16(from)?;
     let mut members = Vec::new();
     for _ in 0..count {
         members.push(Member {
-            id: MemberId::new(get_u64(from)?).ok_or(DecodeError::Field("member ID"))?,
+            id: MemberId::new(get_u64(from)?).ok_or(LogDecodeError::Field("member ID"))?,
             node: get_u32(from)?,
             voter: get_flag(from, "voter flag")?,
             peer_address: get_text(from)?,
@@ -215,17 +220,18 @@ pub(crate) fn encode_old_voters(old_voters: &[OldVoter], out: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<Configuration, DecodeError> {
+pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<Configuration, LogDecodeError> {
     let configuration = decode_configuration(from)?;
     let mut old_voters = Vec::new();
     for _ in 0..get_u16(from)? {
         old_voters.push(OldVoter {
-            id: MemberId::new(get_u64(from)?).ok_or(DecodeError::Field("old voter"))?,
+            id: MemberId::new(get_u64(from)?).ok_or(LogDecodeError::Field("old voter"))?,
             leaves: get_flag(from, "leaving flag")?,
         });
     }
     let members = configuration.members().to_vec();
-    Configuration::joint(configuration.version, members, old_voters).ok_or(DecodeError::Field("old voters"))
+    Configuration::joint(configuration.version, members, old_voters)
+        .ok_or(LogDecodeError::Field("old voters"))
 }
 
 #[cfg(test)]
@@ -245,7 +251,7 @@ mod tests {
         Configuration::joint(version, vec![member, old], vec![OldVoter { id, leaves: true }]).unwrap()
     }
 
-    fn entries() -> Vec<Entry> {
+    fn entries() -> Vec<LogEntry> {
         let member = Member {
             id: MemberId::new(7).unwrap(),
             node: 1,
@@ -260,11 +266,11 @@ mod tests {
         };
         [
             Payload::Noop,
-            Payload::Operation(Operation {
+            Payload::Operation(PlainOperation {
                 data: Bytes::from_static(b"\0\xff\n"),
                 session: None,
             }),
-            Payload::Operation(Operation {
+            Payload::Operation(PlainOperation {
                 data: Bytes::from_static(b"x"),
                 session: Some(stamp),
             }),
@@ -282,7 +288,7 @@ mod tests {
             crate::tests::table::checkpoint("a", "value"),
         ]
         .into_iter()
-        .map(|payload| Entry {
+        .map(|payload| LogEntry {
             log_index: LogIndex(5),
             term: Term(2),
             operation_index: OperationIndex(3),
@@ -297,7 +303,7 @@ mod tests {
         for entry in entries() {
             let mut bytes = Vec::new();
             entry.encode(&mut bytes);
-            assert_eq!(Entry::decode(bytes.into()), Ok(entry));
+            assert_eq!(LogEntry::decode(bytes.into()), Ok(entry));
         }
     }
 
@@ -311,7 +317,7 @@ mod tests {
                 _ => 0,
             };
             for length in 0..bytes.len() {
-                let cut = Entry::decode(Bytes::copy_from_slice(&bytes[..length]));
+                let cut = LogEntry::decode(Bytes::copy_from_slice(&bytes[..length]));
                 // An operation's data has no separate length: the surrounding record has it.
                 assert!(
                     cut.is_err() || length >= bytes.len() - data,

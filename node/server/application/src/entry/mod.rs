@@ -14,12 +14,12 @@ use raftlog_raft::log::{self, Base, Control};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 
-use crate::keys::KeyStamp;
-use crate::parked::Changes;
+use crate::keys::IdempotencyKeyStamp;
+use crate::parked::ParkedSetDelta;
 use crate::table;
 
-pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, Operations};
-pub use submission::{Hashes, Submission, running_hash};
+pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, SubmissionOperations};
+pub use submission::{ChainedHashes, Submission, running_hash};
 
 /// The longest operation, in bytes.
 pub const OPERATION_BYTES_MAX: usize = 1 << 20;
@@ -33,7 +33,7 @@ const MEMBER_WEIGHT: usize = 128;
 
 /// One entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct LogEntry {
     /// Its index in the log.
     pub log_index: LogIndex,
     /// Term of the leader that appended it.
@@ -52,7 +52,7 @@ pub enum Payload {
     /// Begins a leader's term (Raft 8).
     Noop,
     /// A client's operation, below feature level 3.
-    Operation(Operation),
+    Operation(PlainOperation),
     /// A client's operations, from feature level 3 on.
     Submission(Submission),
     /// A configuration, which takes effect when it is appended (Raft 6).
@@ -70,10 +70,10 @@ pub enum Payload {
         /// Operation index.
         executed_through: OperationIndex,
         /// They may concern operations after the mark.
-        changes: Arc<Changes>,
+        changes: Arc<ParkedSetDelta>,
     },
     /// A checkpoint of consumers, from feature level 4 on.
-    Table(Arc<table::Changes>),
+    ConsumerCheckpoint(Arc<table::ReplicatedTableDelta>),
     /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
     /// cluster begins here, with this configuration, without sessions, and without the leases and waits of consumers.
     Recovered {
@@ -89,7 +89,7 @@ pub enum Payload {
 
 /// Opaque bytes from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operation {
+pub struct PlainOperation {
     /// 1 byte to [`OPERATION_BYTES_MAX`].
     pub data: Bytes,
     /// `None` if the client uses no session.
@@ -111,16 +111,16 @@ pub struct SessionStamp {
 impl Payload {
     /// Returns the last operation index and the hashes after an entry of `term` with this payload. `after` is the last operation before
     /// that entry, and `before` has the hashes there. A payload without operations returns both unchanged.
-    pub(crate) fn continued(
+    pub(crate) fn index_and_hashes_after(
         &self,
         term: Term,
         after: OperationIndex,
-        before: Hashes,
-    ) -> (OperationIndex, Hashes) {
+        before: ChainedHashes,
+    ) -> (OperationIndex, ChainedHashes) {
         match self {
             Self::Operation(operation) => {
                 let running = running_hash(before.running, after + 1, term, &operation.data);
-                (after + 1, Hashes { running, ..before })
+                (after + 1, ChainedHashes { running, ..before })
             }
             Self::Submission(submission) => {
                 let hashes = submission.hashes(after, term, before).last();
@@ -131,7 +131,7 @@ impl Payload {
     }
 }
 
-impl Entry {
+impl LogEntry {
     /// Approximate size in memory, in bytes. Limits on entries count this.
     #[inline]
     pub fn weight(&self) -> usize {
@@ -155,12 +155,15 @@ impl Entry {
                             .session
                             .as_ref()
                             .map_or(0, |s| s.client_id.len() + STAMP_WEIGHT)
-                        + submission.key.as_ref().map_or(0, |_| size_of::<KeyStamp>())
+                        + submission
+                            .key
+                            .as_ref()
+                            .map_or(0, |_| size_of::<IdempotencyKeyStamp>())
                         + submitter
                         + further * (PER_OPERATION + submitter)
                 }
                 Payload::Parking { changes, .. } => changes.weight(),
-                Payload::Table(changes) => changes.weight(),
+                Payload::ConsumerCheckpoint(changes) => changes.weight(),
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
                     c.members().len() * MEMBER_WEIGHT
                 }
@@ -180,19 +183,19 @@ impl Entry {
     /// The position of its operations in their session.
     pub fn session(&self) -> Option<&SessionStamp> {
         match &self.payload {
-            Payload::Operation(Operation { session, .. })
+            Payload::Operation(PlainOperation { session, .. })
             | Payload::Submission(Submission { session, .. }) => session.as_ref(),
             _ => None,
         }
     }
 
     /// Whether it carries these operations, with any trace contexts.
-    pub(crate) fn has_operations(&self, operations: &Operations) -> bool {
+    pub(crate) fn has_operations(&self, operations: &SubmissionOperations) -> bool {
         match &self.payload {
             Payload::Operation(operation) => {
-                operations.is_repeat_of(&Operations::plain(operation.data.clone()))
+                operations.is_duplicate_of(&SubmissionOperations::plain(operation.data.clone()))
             }
-            Payload::Submission(submission) => operations.is_repeat_of(&submission.operations),
+            Payload::Submission(submission) => operations.is_duplicate_of(&submission.operations),
             _ => false,
         }
     }
@@ -208,7 +211,7 @@ impl From<Control> for Payload {
     }
 }
 
-impl log::Entry for Entry {
+impl log::Entry for LogEntry {
     type Payload = Payload;
 
     fn end(&self) -> Base {
@@ -244,11 +247,13 @@ impl log::Entry for Entry {
             Payload::Submission(previous) => Some(previous.attributes_hash),
             _ => None,
         });
-        let hashes = Hashes {
+        let hashes = ChainedHashes {
             running: before.running_hash,
             attributes: attributes.unwrap_or(0),
         };
-        let (index, hashes) = self.payload.continued(self.term, before.operation_index, hashes);
+        let (index, hashes) = self
+            .payload
+            .index_and_hashes_after(self.term, before.operation_index, hashes);
         (self.operation_index, self.running_hash) == (index, hashes.running)
             && match &self.payload {
                 Payload::Submission(own) => attributes.is_none() || own.attributes_hash == hashes.attributes,

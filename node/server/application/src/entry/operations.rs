@@ -5,8 +5,8 @@ use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::OPERATION_BYTES_MAX;
-use crate::attributes::Envelope;
-use crate::codec::{DecodeError, put_bytes};
+use crate::attributes::OperationEnvelope;
+use crate::codec::{LogDecodeError, put_bytes};
 
 /// Maximum number of operations in a submission.
 pub const OPERATIONS_MAX: usize = 1_024;
@@ -28,9 +28,9 @@ pub enum InvalidOperations {
     Size,
 }
 
-/// 1 to [`OPERATIONS_MAX`] operations with their envelopes, in their only encoding: equal operations have equal bytes.
+/// 1 to [`OPERATIONS_MAX`] operations with their envelopes, in their canonical encoding: equal operations have equal bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operations {
+pub struct SubmissionOperations {
     /// The data of a plain operation. Otherwise for each operation, little-endian: `length of the envelope u16`, the envelope, `length of
     /// the data u32`, the data.
     pub(super) body: Bytes,
@@ -39,7 +39,7 @@ pub struct Operations {
     pub(super) packed: u16,
 }
 
-impl Operations {
+impl SubmissionOperations {
     /// A single operation without subject and headers. The caller has checked its length.
     pub(crate) fn plain(data: Bytes) -> Self {
         Self {
@@ -49,7 +49,7 @@ impl Operations {
     }
 
     /// Checks the limits of a submission, and encodes its operations.
-    pub fn new(operations: &[(Envelope, Bytes)]) -> Result<Self, InvalidOperations> {
+    pub fn new(operations: &[(OperationEnvelope, Bytes)]) -> Result<Self, InvalidOperations> {
         let sizes = operations
             .iter()
             .map(|(envelope, data)| (envelope.text_bytes(), data.len()));
@@ -74,14 +74,14 @@ impl Operations {
         })
     }
 
-    /// The arguments for [`Operations::decode`].
+    /// The arguments for [`SubmissionOperations::decode`].
     pub fn into_encoding(self) -> (Bytes, u16) {
         (self.body, self.packed)
     }
 
     /// Checks the fields of an encoding.
-    pub fn decode(body: Bytes, packed: u16) -> Result<Self, DecodeError> {
-        const INVALID: DecodeError = DecodeError::Field("operations of a submission");
+    pub fn decode(body: Bytes, packed: u16) -> Result<Self, LogDecodeError> {
+        const INVALID: LogDecodeError = LogDecodeError::Field("operations of a submission");
         if packed == 0 {
             let fits = (1..=OPERATION_BYTES_MAX).contains(&body.len());
             return fits.then_some(Self { body, packed }).ok_or(INVALID);
@@ -90,9 +90,9 @@ impl Operations {
         let mut envelopes = Ok(());
         let sizes = std::iter::from_fn(|| next_packed(&mut rest)).map(|(envelope, data)| {
             if envelopes.is_ok() {
-                envelopes = Envelope::check(envelope);
+                envelopes = OperationEnvelope::check(envelope);
             }
-            (Envelope::text_bytes_of(envelope), data.len())
+            (OperationEnvelope::text_bytes_of(envelope), data.len())
         });
         let count = check_sizes(sizes);
         envelopes?;
@@ -118,11 +118,11 @@ impl Operations {
     }
 
     /// The envelope and the data of each. They share the buffer.
-    pub fn iter(&self) -> impl Iterator<Item = (Envelope, Bytes)> {
+    pub fn iter(&self) -> impl Iterator<Item = (OperationEnvelope, Bytes)> {
         self.parts().map(|(envelope, data)| match self.packed {
-            0 => (Envelope::default(), self.body.clone()),
+            0 => (OperationEnvelope::default(), self.body.clone()),
             _ => (
-                Envelope::checked(self.body.slice_ref(envelope)),
+                OperationEnvelope::from_checked(self.body.slice_ref(envelope)),
                 self.body.slice_ref(data),
             ),
         })
@@ -144,15 +144,19 @@ impl Operations {
         self.packed == 0
     }
 
-    /// Whether any of them [has many headers](Envelope::has_many_headers).
+    /// Whether any of them [has many headers](OperationEnvelope::has_many_headers).
     pub(crate) fn has_many_headers(&self) -> bool {
         self.parts()
-            .any(|(envelope, _)| Envelope::has_many_headers_in(envelope))
+            .any(|(envelope, _)| OperationEnvelope::has_many_headers_in(envelope))
     }
 
-    /// The same operations [without their trace contexts](Envelope::untraced); `None` if they have none.
+    /// The same operations [without their trace contexts](OperationEnvelope::untraced); `None` if they have none.
     pub fn untraced(&self) -> Option<Self> {
-        if self.is_plain() || !self.parts().any(|(envelope, _)| Envelope::is_traced(envelope)) {
+        if self.is_plain()
+            || !self
+                .parts()
+                .any(|(envelope, _)| OperationEnvelope::is_traced(envelope))
+        {
             return None;
         }
         let parts = self.iter().map(|(envelope, data)| (envelope.untraced(), data));
@@ -160,7 +164,7 @@ impl Operations {
     }
 
     /// Whether they differ from `first` at most in their trace contexts.
-    pub(crate) fn is_repeat_of(&self, first: &Self) -> bool {
+    pub(crate) fn is_duplicate_of(&self, first: &Self) -> bool {
         self == first
             || self.untraced().as_ref().unwrap_or(self) == first.untraced().as_ref().unwrap_or(first)
     }

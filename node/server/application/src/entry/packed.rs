@@ -2,15 +2,15 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::Entry;
-use crate::codec::DecodeError;
+use super::LogEntry;
+use crate::codec::LogDecodeError;
 
 const LENGTH_BYTES: usize = size_of::<u32>();
-/// No entry is shorter.
+/// Minimum size of an encoded entry.
 const ENTRY_BYTES_MIN: usize = 33;
 
 /// Appends an entry.
-pub fn put(entry: &Entry, out: &mut Vec<u8>) {
+pub fn put(entry: &LogEntry, out: &mut Vec<u8>) {
     out.put_u32_le(0);
     let start = out.len();
     entry.encode(out);
@@ -18,11 +18,11 @@ pub fn put(entry: &Entry, out: &mut Vec<u8>) {
     out[start - LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Takes the first entry, which shares the buffer. See [`Entry::decode_after`] for `previous`.
-pub fn take(from: &mut Bytes, previous: Option<&Entry>) -> Result<Entry, DecodeError> {
-    let (length, _) = split(from).ok_or(DecodeError::Short)?;
+/// Takes the first entry, which shares the buffer. See [`LogEntry::decode_after`] for `previous`.
+pub fn take(from: &mut Bytes, previous: Option<&LogEntry>) -> Result<LogEntry, LogDecodeError> {
+    let (length, _) = split(from).ok_or(LogDecodeError::Truncated)?;
     from.advance(LENGTH_BYTES);
-    Entry::decode_after(from.split_to(length), previous)
+    LogEntry::decode_after(from.split_to(length), previous)
 }
 
 /// The number of entries to reserve memory for. It ends before an entry that is too short, so a message cannot reserve much more than

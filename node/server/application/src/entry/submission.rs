@@ -7,10 +7,10 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
-use super::{CLIENT_ID_BYTES_MAX, Operations, SessionStamp};
-use crate::attributes::{Submitter, attributes_hash};
-use crate::codec::{DecodeError, get_bytes, get_u8, get_u16, get_u64, put_bytes, put_text};
-use crate::keys::KeyStamp;
+use super::{CLIENT_ID_BYTES_MAX, SessionStamp, SubmissionOperations};
+use crate::attributes::{SubmitterIdentity, attributes_hash};
+use crate::codec::{LogDecodeError, get_bytes, get_u8, get_u16, get_u64, put_bytes, put_text};
+use crate::keys::IdempotencyKeyStamp;
 
 const HAS_SESSION: u8 = 1;
 const HAS_KEY: u8 = 2;
@@ -39,7 +39,7 @@ pub fn running_hash(previous: u64, index: OperationIndex, term: Term, data: &[u8
 
 /// Both chained hashes at an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Hashes {
+pub struct ChainedHashes {
     /// See [`running_hash`].
     pub running: u64,
     /// See [`attributes_hash`].
@@ -50,25 +50,25 @@ pub struct Hashes {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submission {
     /// Their data, subjects and headers.
-    pub operations: Operations,
+    pub operations: SubmissionOperations,
     /// The session remembers the index of the first operation.
     pub session: Option<SessionStamp>,
     /// The idempotency key.
-    pub key: Option<Box<KeyStamp>>,
+    pub key: Option<Box<IdempotencyKeyStamp>>,
     /// The client that submitted the operations.
-    pub submitter: Submitter,
+    pub submitter: SubmitterIdentity,
     /// Never below the time of the previous submission.
     pub time: UnixMicros,
     /// The attributes hash at the last operation.
     pub attributes_hash: u64,
     /// With several operations, the hashes before the first, so that the entry alone gives those of each. Otherwise the default.
-    pub before: Hashes,
+    pub before: ChainedHashes,
 }
 
 impl Submission {
     /// A submission without session and key. [`ReplicatedState::next_entry`](crate::replicated_state::ReplicatedState::next_entry) sets its
     /// hashes.
-    pub fn new(operations: Operations, submitter: Submitter, time: UnixMicros) -> Self {
+    pub fn new(operations: SubmissionOperations, submitter: SubmitterIdentity, time: UnixMicros) -> Self {
         Self {
             operations,
             session: None,
@@ -76,7 +76,7 @@ impl Submission {
             submitter,
             time,
             attributes_hash: 0,
-            before: Hashes::default(),
+            before: ChainedHashes::default(),
         }
     }
 
@@ -85,14 +85,14 @@ impl Submission {
         &self,
         after: OperationIndex,
         term: Term,
-        mut before: Hashes,
-    ) -> impl Iterator<Item = Hashes> {
+        mut before: ChainedHashes,
+    ) -> impl Iterator<Item = ChainedHashes> {
         let count = self.operations.count();
         self.operations
             .parts()
             .zip(1..)
             .map(move |((envelope, data), number)| {
-                before = Hashes {
+                before = ChainedHashes {
                     running: running_hash(before.running, after.saturating_add(number), term, data),
                     attributes: attributes_hash(
                         before.attributes,
@@ -109,7 +109,7 @@ impl Submission {
     /// Appends the encoding: little-endian, `time u64, attributes_hash u64, flags u8`, and then by flag: (1) `client_id` after its length
     /// (u16), `sequence u64, acknowledged_through u64`; (2) the hashes of key and content, 16 bytes each; (4) the submitter after its
     /// length (u16); (8) `count u16`, and with a count above 1 the running hash and the attributes hash before the entry, u64 each. The
-    /// rest is the data of a plain operation, or with flag 8 the encoding of [`Operations`].
+    /// rest is the data of a plain operation, or with flag 8 the encoding of [`SubmissionOperations`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let submitter = self.submitter.as_bytes();
         let packed = self.operations.packed;
@@ -144,35 +144,35 @@ impl Submission {
     }
 
     /// Takes all of `from`. If the client ID equals `likely_id`, the two share their memory.
-    pub(super) fn decode(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<Self, LogDecodeError> {
         let time = UnixMicros(get_u64(from)?);
         let attributes_hash = get_u64(from)?;
         let flags = get_u8(from)?;
         let has = |flag: u8| flags & flag != 0;
         if has(!(HAS_SESSION | HAS_KEY | HAS_SUBMITTER | IS_PACKED)) {
-            return Err(DecodeError::Field("flags of a submission"));
+            return Err(LogDecodeError::Field("flags of a submission"));
         }
         let session = has(HAS_SESSION)
             .then(|| decode_session(from, likely_id))
             .transpose()?;
         let key = has(HAS_KEY)
-            .then(|| KeyStamp::decode(from).map(Box::new))
+            .then(|| IdempotencyKeyStamp::decode(from).map(Box::new))
             .transpose()?;
         let submitter = if has(HAS_SUBMITTER) {
-            Submitter::new(get_bytes(from)?)?
+            SubmitterIdentity::new(get_bytes(from)?)?
         } else {
-            Submitter::default()
+            SubmitterIdentity::default()
         };
         let packed = if has(IS_PACKED) { get_u16(from)? } else { 0 };
         if has(HAS_SUBMITTER) == submitter.as_bytes().is_empty() || has(IS_PACKED) == (packed == 0) {
-            return Err(DecodeError::Field("flags of a submission"));
+            return Err(LogDecodeError::Field("flags of a submission"));
         }
-        let mut before = Hashes::default();
+        let mut before = ChainedHashes::default();
         if packed > 1 {
             before.running = get_u64(from)?;
             before.attributes = get_u64(from)?;
         }
-        let operations = Operations::decode(std::mem::take(from), packed)?;
+        let operations = SubmissionOperations::decode(std::mem::take(from), packed)?;
         Ok(Self {
             operations,
             session,
@@ -185,16 +185,16 @@ impl Submission {
     }
 }
 
-fn decode_session(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<SessionStamp, DecodeError> {
+fn decode_session(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<SessionStamp, LogDecodeError> {
     let length = usize::from(get_u16(from)?);
-    let id = from.get(..length).ok_or(DecodeError::Short)?;
+    let id = from.get(..length).ok_or(LogDecodeError::Truncated)?;
     let client_id = match likely_id {
         Some(likely) if likely.as_bytes() == id => Arc::clone(likely),
         _ => {
             let id = str::from_utf8(id)
                 .ok()
                 .filter(|id| (1..=CLIENT_ID_BYTES_MAX).contains(&id.len()));
-            id.ok_or(DecodeError::Field("client ID"))?.into()
+            id.ok_or(LogDecodeError::Field("client ID"))?.into()
         }
     };
     bytes::Buf::advance(from, length);

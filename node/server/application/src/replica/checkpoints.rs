@@ -7,13 +7,13 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_time::MonotonicTime;
 
-use super::Replica;
+use super::RaftReplica;
 use crate::entry::Payload;
-use crate::table::Changes;
+use crate::table::ReplicatedTableDelta;
 
-impl Replica {
+impl RaftReplica {
     /// The term in which this leader may append a checkpoint now. The table at the end of its log is then the committed table, and
-    /// changes only by [`Replica::append_checkpoint`] for the rest of the term.
+    /// changes only by [`RaftReplica::append_checkpoint`] for the rest of the term.
     pub fn checkpoints_in(&self) -> Option<Term> {
         let term = self.executes_in()?;
         let is_settled = !self.log().state().has_uncommitted_checkpoint();
@@ -23,7 +23,7 @@ impl Replica {
 
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space
     /// than operations of clients.
-    pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<Changes>) -> bool {
+    pub fn append_checkpoint(&mut self, now: MonotonicTime, changes: &Arc<ReplicatedTableDelta>) -> bool {
         self.raft.expire(now);
         if self.checkpoints_in().is_none() || self.pause().is_some() || self.check_space(now).is_err() {
             return false;
@@ -32,7 +32,7 @@ impl Replica {
             self.state().accepts(changes),
             "followers would refuse the checkpoint"
         );
-        self.raft.append(Payload::Table(Arc::clone(changes)));
+        self.raft.append(Payload::ConsumerCheckpoint(Arc::clone(changes)));
         true
     }
 }

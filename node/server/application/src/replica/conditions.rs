@@ -8,9 +8,11 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
-use super::Replica;
-use super::waiting::FinalRefusal;
-use crate::proposal::{ClientEffect, Condition, Found, LookupId, Refusal, Request};
+use super::RaftReplica;
+use super::waiting::PermanentRejection;
+use crate::proposal::{
+    AppendCondition, ProposalBatch, ProposalEffect, ProposalRejection, SubjectLookupId, SubjectLookupResponse,
+};
 use crate::subjects::SubjectTable;
 
 /// Maximum number of requests that wait for a lookup. Clients retry further requests.
@@ -20,30 +22,30 @@ const ATTEMPTS_MAX: u8 = 3;
 
 /// The part of a leader's state that decides conditions.
 #[derive(Debug, Default)]
-pub(super) struct Conditions {
+pub(super) struct ConditionCheckState {
     /// The table is built for the first condition of the term, so that clusters without conditions have none.
     table: Option<SubjectTable>,
-    lookups: BTreeMap<LookupId, Lookup>,
+    lookups: BTreeMap<SubjectLookupId, PendingSubjectLookup>,
 }
 
 #[derive(Debug)]
-struct Lookup {
-    request: Request,
-    /// The subjects that were asked for, in the order of the answer.
+struct PendingSubjectLookup {
+    request: ProposalBatch,
+    /// The subjects that were asked for, in the order of the response.
     subjects: Vec<String>,
     attempts: u8,
 }
 
 /// The result of a lookup.
 #[derive(Debug)]
-pub(super) struct Searched {
+pub(super) struct CompletedSubjectLookup {
     /// The subjects, in ascending order. Each was searched back to the lowest `unchanged_since` that the request has for it.
     subjects: Vec<String>,
-    found: Found,
+    found: SubjectLookupResponse,
 }
 
 /// The leader's knowledge of whether a subject has operations above an index.
-enum Change {
+enum LastSubjectChange {
     /// There is none.
     None,
     /// The last of them has this index.
@@ -54,7 +56,7 @@ enum Change {
     Unknown,
 }
 
-impl Conditions {
+impl ConditionCheckState {
     /// The submissions that wait for a lookup.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = RequestId> {
         let proposals = self
@@ -65,7 +67,7 @@ impl Conditions {
     }
 }
 
-impl Replica {
+impl RaftReplica {
     /// Approximate number of subjects in this leader's table, and the number of requests that wait for a lookup.
     pub fn condition_counts(&self) -> (usize, usize) {
         let lookups = self.application().conditions.lookups.len();
@@ -73,12 +75,12 @@ impl Replica {
     }
 
     /// The number of the lookup that was begun last.
-    pub fn last_lookup(&self) -> LookupId {
+    pub fn last_lookup(&self) -> SubjectLookupId {
         self.last_lookup
     }
 
     /// Takes a request on a leader. Subjects are evicted only here, so that the floor stands still while a request is decided.
-    pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, request: Request) {
+    pub(super) fn look_up_and_decide(&mut self, now: MonotonicTime, request: ProposalBatch) {
         let (hooks, log) = self.raft.application_mut();
         let table = &mut hooks.conditions.table;
         if table.is_none()
@@ -95,11 +97,16 @@ impl Replica {
         self.continue_request(now, request, None, 0);
     }
 
-    /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier
-    /// term finds no request.
-    pub fn subjects_found(&mut self, now: MonotonicTime, id: LookupId, found: Option<Found>) {
+    /// Takes the response to [`ProposalEffect::LookUpSubjects`]; `None` if the replicator has not responded in time. A response from an
+    /// earlier term finds no request.
+    pub fn subjects_found(
+        &mut self,
+        now: MonotonicTime,
+        id: SubjectLookupId,
+        found: Option<SubjectLookupResponse>,
+    ) {
         self.raft.expire(now);
-        let Some(Lookup {
+        let Some(PendingSubjectLookup {
             request,
             subjects,
             attempts,
@@ -108,12 +115,17 @@ impl Replica {
             return;
         };
         let last = self.state().operation_index;
-        let is_valid = |found: &Found| {
+        let is_valid = |found: &SubjectLookupResponse| {
             found.last_indexes.len() == subjects.len()
                 && found.last_indexes.iter().all(|&index| index <= last)
         };
         match found.filter(is_valid) {
-            Some(found) => self.continue_request(now, request, Some(&Searched { subjects, found }), attempts),
+            Some(found) => self.continue_request(
+                now,
+                request,
+                Some(&CompletedSubjectLookup { subjects, found }),
+                attempts,
+            ),
             None => self.decide(now, request, None),
         }
     }
@@ -122,25 +134,26 @@ impl Replica {
     fn continue_request(
         &mut self,
         now: MonotonicTime,
-        request: Request,
-        searched: Option<&Searched>,
+        request: ProposalBatch,
+        searched: Option<&CompletedSubjectLookup>,
         attempts: u8,
     ) {
         let conditions = || request.proposals.iter().flat_map(|proposal| &proposal.conditions);
-        let is_open =
-            |condition: &Condition, searched| matches!(self.change(condition, searched), Change::Unknown);
+        let is_open = |condition: &AppendCondition, searched| {
+            matches!(self.last_change(condition, searched), LastSubjectChange::Unknown)
+        };
         if attempts >= ATTEMPTS_MAX || !conditions().any(|condition| is_open(condition, searched)) {
             return self.decide(now, request, searched);
         }
-        // An answer has to serve every condition of the request with that subject.
+        // A response has to serve every condition of the request with that subject.
         let mut asked: BTreeMap<&str, OperationIndex> = BTreeMap::new();
         for condition in conditions().filter(|condition| is_open(condition, None)) {
             let since = asked.entry(&condition.subject).or_insert(OperationIndex::MAX);
             *since = condition.unchanged_since.min(*since);
         }
-        let conditions: Vec<Condition> = asked
+        let conditions: Vec<AppendCondition> = asked
             .into_iter()
-            .map(|(subject, unchanged_since)| Condition {
+            .map(|(subject, unchanged_since)| AppendCondition {
                 subject: subject.to_owned(),
                 unchanged_since,
             })
@@ -152,13 +165,13 @@ impl Replica {
         self.last_lookup += 1;
         let id = self.last_lookup;
         let subjects = conditions.iter().map(|asked| asked.subject.clone()).collect();
-        let lookup = Lookup {
+        let lookup = PendingSubjectLookup {
             request,
             subjects,
             attempts: attempts + 1,
         };
         self.lookups().insert(id, lookup);
-        self.raft.emit(ClientEffect::LookUpSubjects {
+        self.raft.emit(ProposalEffect::LookUpSubjects {
             id,
             through,
             conditions,
@@ -173,17 +186,17 @@ impl Replica {
         }
     }
 
-    /// Checks conditions. Returns `Ok(None)` if all hold, `Ok(Some(_))` for a refusal that a retry would not change, and `Err` if a lookup
+    /// Checks conditions. Returns `Ok(None)` if all hold, `Ok(Some(_))` for a rejection that a retry would not change, and `Err` if a lookup
     /// is missing, so that a retry may succeed. A condition that fails takes precedence over those that cannot be decided.
     pub(super) fn check_conditions(
         &self,
-        conditions: &[Condition],
-        searched: Option<&Searched>,
-    ) -> Result<Option<FinalRefusal>, Refusal> {
-        let refused = |refusal| {
-            Some(FinalRefusal {
-                refusal,
-                rests_on: OperationIndex(0),
+        conditions: &[AppendCondition],
+        searched: Option<&CompletedSubjectLookup>,
+    ) -> Result<Option<PermanentRejection>, ProposalRejection> {
+        let rejected = |rejection| {
+            Some(PermanentRejection {
+                rejection,
+                depends_on: OperationIndex(0),
             })
         };
         let last = self.state().operation_index;
@@ -191,29 +204,29 @@ impl Replica {
             .iter()
             .any(|condition| condition.unchanged_since > last)
         {
-            return Ok(refused(Refusal::InvalidOperation(
+            return Ok(rejected(ProposalRejection::InvalidOperation(
                 "unchanged_since is above the last index of the log: give an index that a read of this cluster has returned",
             )));
         }
         let mut verdict = Ok(None);
         for condition in conditions {
-            match self.change(condition, searched) {
-                Change::None => {}
-                Change::At(index) => {
-                    let refusal = Refusal::ConditionFailed {
+            match self.last_change(condition, searched) {
+                LastSubjectChange::None => {}
+                LastSubjectChange::At(index) => {
+                    let rejection = ProposalRejection::ConditionFailed {
                         subject: condition.subject.clone(),
                         index,
                     };
-                    return Ok(Some(FinalRefusal {
-                        refusal,
-                        rests_on: index,
+                    return Ok(Some(PermanentRejection {
+                        rejection,
+                        depends_on: index,
                     }));
                 }
-                Change::Dropped(first_index) => {
-                    verdict = verdict.map(|_| refused(Refusal::ConditionTooOld { first_index }));
+                LastSubjectChange::Dropped(first_index) => {
+                    verdict = verdict.map(|_| rejected(ProposalRejection::ConditionTooOld { first_index }));
                 }
-                Change::Unknown => {
-                    verdict = Err(Refusal::NotAppended(
+                LastSubjectChange::Unknown => {
+                    verdict = Err(ProposalRejection::NotAppended(
                         "the leader's replicator has not looked up the subject of a condition in time",
                     ));
                 }
@@ -222,7 +235,11 @@ impl Replica {
         verdict
     }
 
-    fn change(&self, condition: &Condition, searched: Option<&Searched>) -> Change {
+    fn last_change(
+        &self,
+        condition: &AppendCondition,
+        searched: Option<&CompletedSubjectLookup>,
+    ) -> LastSubjectChange {
         let table = self
             .subject_table()
             .expect("a request with conditions has built the table");
@@ -233,22 +250,22 @@ impl Replica {
         if let Some(last) = table.last(&condition.subject) {
             plant!(self.config().planted, ConditionOnCommitted, {
                 if last > self.log().committed_operations() {
-                    return Change::None;
+                    return LastSubjectChange::None;
                 }
             });
             return if last > since {
-                Change::At(last)
+                LastSubjectChange::At(last)
             } else {
-                Change::None
+                LastSubjectChange::None
             };
         }
         if since >= table.floor() {
-            return Change::None;
+            return LastSubjectChange::None;
         }
         let current = searched.filter(|searched| searched.found.searched_through >= table.floor());
         plant!(self.config().planted, StaleLookup, let current = searched);
-        let Some(Searched { subjects, found }) = current else {
-            return Change::Unknown;
+        let Some(CompletedSubjectLookup { subjects, found }) = current else {
+            return LastSubjectChange::Unknown;
         };
         let reaches_back = found.first_index <= since + 1;
         plant!(self.config().planted, ConditionGuessed, let reaches_back = true);
@@ -257,10 +274,10 @@ impl Replica {
             .ok()
             .and_then(|at| found.last_indexes.get(at))
         {
-            None => Change::Unknown,
-            Some(&last) if last > since => Change::At(last),
-            Some(_) if reaches_back => Change::None,
-            Some(_) => Change::Dropped(found.first_index),
+            None => LastSubjectChange::Unknown,
+            Some(&last) if last > since => LastSubjectChange::At(last),
+            Some(_) if reaches_back => LastSubjectChange::None,
+            Some(_) => LastSubjectChange::Dropped(found.first_index),
         }
     }
 
@@ -268,7 +285,7 @@ impl Replica {
         self.application().conditions.table.as_ref()
     }
 
-    fn lookups(&mut self) -> &mut BTreeMap<LookupId, Lookup> {
+    fn lookups(&mut self) -> &mut BTreeMap<SubjectLookupId, PendingSubjectLookup> {
         &mut self.raft.application_mut().0.conditions.lookups
     }
 }

@@ -1,7 +1,7 @@
-//! The events of consensus that a [`Replica`] passes on unchanged. [`Raft`](raftlog_raft::Raft) documents each under the same name.
+//! The events of consensus that a [`RaftReplica`] passes on unchanged. [`Raft`](raftlog_raft::Raft) documents each under the same name.
 //!
 //! The methods by which an application appends entries or changes its state are left out on purpose: outside this crate, the only ways
-//! into the log are those of [`Replica`], which check what they append.
+//! into the log are those of [`RaftReplica`], which check what they append.
 
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::FeatureLevel;
@@ -12,20 +12,20 @@ use raftlog_raft::message::{Comparison, LogPosition};
 use raftlog_raft::{Installed, SnapshotConflict};
 use raftlog_time::MonotonicTime;
 
-use super::Replica;
-use crate::consensus::Message;
-use crate::entry::Entry;
+use super::RaftReplica;
+use crate::consensus::ReplicaMessage;
+use crate::entry::LogEntry;
 use crate::replicated_state::ReplicatedState;
 
 /// Time, messages and the disk.
-impl Replica {
+impl RaftReplica {
     /// Handles all timeouts that are due.
     pub fn tick(&mut self, now: MonotonicTime) {
         self.raft.tick(now);
     }
 
     /// Handles a message from another member.
-    pub fn message(&mut self, now: MonotonicTime, message: Message) {
+    pub fn message(&mut self, now: MonotonicTime, message: ReplicaMessage) {
         self.raft.message(now, message);
     }
 
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// Takes entries that were read from disk for a follower.
-    pub fn entries_read(&mut self, now: MonotonicTime, member: MemberId, entries: Vec<Entry>) {
+    pub fn entries_read(&mut self, now: MonotonicTime, member: MemberId, entries: Vec<LogEntry>) {
         self.raft.entries_read(now, member, entries);
     }
 
@@ -56,7 +56,7 @@ impl Replica {
 }
 
 /// Requests of clients and administrators, other than proposals.
-impl Replica {
+impl RaftReplica {
     /// Requests the read index for a linearizable read.
     pub fn read_index(&mut self, now: MonotonicTime, id: RequestId) {
         self.raft.read_index(now, id);
@@ -95,7 +95,7 @@ impl Replica {
 }
 
 /// Snapshots.
-impl Replica {
+impl RaftReplica {
     /// Compacts the log, which a snapshot on disk covers up to `base`.
     pub fn compact_to(&mut self, base: Base) {
         self.raft.compact_to(base);
@@ -128,7 +128,7 @@ impl Replica {
 }
 
 /// Reports about this member's disk, log and replicator.
-impl Replica {
+impl RaftReplica {
     /// Reports that acknowledged entries may be missing at the end of the log.
     pub fn set_suspect(&mut self) {
         self.raft.set_suspect();
@@ -169,8 +169,8 @@ impl Replica {
         self.raft.set_unfit_to_lead(now, is_unfit);
     }
 
-    /// Reports that clients need the leader's replicator, and that the own one will not serve them soon.
-    pub fn hand_over_for_replicator(&mut self, now: MonotonicTime) {
+    /// Reports that clients need the leader's replicator, and that this member's replicator will not serve them soon.
+    pub fn transfer_leadership_for_replicator(&mut self, now: MonotonicTime) {
         self.raft.hand_over_for_replicator(now);
     }
 

@@ -7,11 +7,11 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::MonotonicTime;
 
-use super::Replica;
+use super::RaftReplica;
 use crate::entry::Payload;
 use crate::parked::ParkedSet;
 
-impl Replica {
+impl RaftReplica {
     /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its
     /// term, and with it all marks of earlier leaders, and while leadership is being transferred.
     pub fn executes_in(&self) -> Option<Term> {
@@ -44,7 +44,7 @@ impl Replica {
         true
     }
 
-    /// Like [`Replica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
+    /// Like [`RaftReplica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
     /// replicated set, a mark is appended even without progress. Returns whether the log has the set now, committed or not. So the result
     /// may be true although nothing was appended.
     pub fn mark_parking(&mut self, now: MonotonicTime, through: OperationIndex, set: &ParkedSet) -> bool {

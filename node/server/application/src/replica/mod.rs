@@ -1,15 +1,15 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
-//! `admission` decides every request of a client, with `conditions` and `repeats`. Answers then wait in `waiting`. `ticks`,
-//! `outputs`, `execution_mark` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
+//! `admission` decides every request of a client, with `conditions` and `duplicates`. Responses then wait in `waiting`. `ticks`, `outputs`,
+//! `execution_mark` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
 
 mod admission;
 mod checkpoints;
 mod conditions;
+mod duplicates;
 mod events;
 mod execution_mark;
 mod outputs;
-mod repeats;
 mod ticks;
 mod waiting;
 
@@ -24,67 +24,72 @@ use raftlog_raft::{Application, Config, Raft};
 use raftlog_time::{MonotonicTime, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
-use crate::clock::Clocks;
-use crate::consensus::{Effect, Log, Message, WallClock};
-use crate::entry::Entry;
-use crate::log_state::LogState;
-use crate::proposal::{ClientEffect, LookupId, StreamId};
+use crate::clock::ClusterClocks;
+use crate::consensus::{ReplicaEffect, ReplicaLog, ReplicaMessage, WallClock};
+use crate::entry::LogEntry;
+use crate::log_state::ReplicaLogState;
+use crate::proposal::{ProposalEffect, ProposalStreamId, SubjectLookupId};
 use crate::replicated_state::ReplicatedState;
-use conditions::Conditions;
-use repeats::Repeats;
-use ticks::Ticks;
-pub use ticks::{TICK_SUBJECT, Wake};
-use waiting::Waiting;
+use conditions::ConditionCheckState;
+use duplicates::PendingDuplicateChecks;
+use ticks::TimerTickState;
+pub use ticks::{TICK_SUBJECT, TimerWakeOutcome};
+use waiting::PendingProposalResponses;
 
-/// The default of [`Replica::set_subjects_max`].
+/// The default of [`RaftReplica::set_subjects_max`].
 pub const SUBJECTS_MAX: usize = 200_000;
 
 /// A member. It dereferences to [`Raft`] for reading only: every change goes through a method of its own.
 #[derive(Debug)]
-pub struct Replica {
-    raft: Raft<Hooks>,
+pub struct RaftReplica {
+    raft: Raft<ConsensusCallbacks>,
     /// The open streams of proposals that have reached this member.
-    pub(crate) streams: BTreeMap<StreamId, Stream>,
-    repeats: Repeats,
-    ticks: Ticks,
+    pub(crate) streams: BTreeMap<ProposalStreamId, ProposalStreamState>,
+    duplicates: PendingDuplicateChecks,
+    ticks: TimerTickState,
     /// The last lookup of subjects, in any term.
-    last_lookup: LookupId,
+    last_lookup: SubjectLookupId,
     subjects_max: usize,
 }
 
 /// The state of a stream of proposals. They have to be appended in order and without a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stream {
+pub(crate) enum ProposalStreamState {
     /// The stream's proposals are accepted only in this term, because a new leader may have truncated the earlier ones.
     BegunIn(Term),
-    /// One of its proposals was refused, and so are all later ones.
-    Refused,
+    /// One of its proposals was rejected, and so are all later ones.
+    Rejected,
 }
 
-/// The part of a [`Replica`] that consensus calls back.
+/// The part of a [`RaftReplica`] that consensus calls back.
 #[derive(Debug, Default)]
-pub struct Hooks {
-    clocks: Clocks,
+pub struct ConsensusCallbacks {
+    clocks: ClusterClocks,
     /// This and `conditions` are empty unless this member leads.
-    waiting: Waiting,
-    conditions: Conditions,
+    waiting: PendingProposalResponses,
+    conditions: ConditionCheckState,
 }
 
-impl Application for Hooks {
-    type Entry = Entry;
-    type State = LogState;
+impl Application for ConsensusCallbacks {
+    type Entry = LogEntry;
+    type State = ReplicaLogState;
     type Attachment = WallClock;
-    type Effect = ClientEffect;
+    type Effect = ProposalEffect;
 
-    fn committed(&mut self, log: &Log, effects: &mut Vec<Effect>) {
-        self.waiting.answer_committed(log, effects);
+    fn committed(&mut self, log: &ReplicaLog, effects: &mut Vec<ReplicaEffect>) {
+        self.waiting.respond_committed(log, effects);
     }
 
-    fn confirmed(&mut self, log: &Log, round: impl FnOnce() -> Option<u64>, effects: &mut Vec<Effect>) {
-        self.waiting.answer_confirmed(log, round, effects);
+    fn confirmed(
+        &mut self,
+        log: &ReplicaLog,
+        round: impl FnOnce() -> Option<u64>,
+        effects: &mut Vec<ReplicaEffect>,
+    ) {
+        self.waiting.respond_confirmed(log, round, effects);
     }
 
-    fn stepped_down(&mut self, why: &'static str, log: &Log, effects: &mut Vec<Effect>) {
+    fn stepped_down(&mut self, why: &'static str, log: &ReplicaLog, effects: &mut Vec<ReplicaEffect>) {
         let undecided = std::mem::take(&mut self.conditions).into_waiting();
         std::mem::take(&mut self.waiting).abandon(undecided, why, log, effects);
     }
@@ -92,14 +97,14 @@ impl Application for Hooks {
     fn received(
         &mut self,
         now: MonotonicTime,
-        message: &Message,
+        message: &ReplicaMessage,
         term: Term,
         leader: Option<MemberId>,
-        state: &mut LogState,
+        state: &mut ReplicaLogState,
     ) {
         // Only the clocks of members are recorded, which limits their number.
         if state.configuration().member(message.from).is_some() {
-            self.clocks.heard(now, message, term, leader);
+            self.clocks.observe_message(now, message, term, leader);
         }
         plant!(
             state.planted,
@@ -108,26 +113,33 @@ impl Application for Hooks {
         );
     }
 
-    fn attachment(&mut self, now: MonotonicTime, state: &LogState) -> Option<WallClock> {
+    fn attachment(&mut self, now: MonotonicTime, state: &ReplicaLogState) -> Option<WallClock> {
         self.clocks.observe_log(now, state.replicated().time);
         self.clocks.report(now)
     }
 }
 
-impl Replica {
+impl RaftReplica {
     /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
     pub fn new(
         config: Config,
         hard_state: HardState,
-        log: Log,
+        log: ReplicaLog,
         random: ChaCha8Rng,
         now: MonotonicTime,
     ) -> Self {
         Self {
-            raft: Raft::new(config, Hooks::default(), hard_state, log, random, now),
+            raft: Raft::new(
+                config,
+                ConsensusCallbacks::default(),
+                hard_state,
+                log,
+                random,
+                now,
+            ),
             streams: BTreeMap::new(),
-            repeats: Repeats::default(),
-            ticks: Ticks::default(),
+            duplicates: PendingDuplicateChecks::default(),
+            ticks: TimerTickState::default(),
             last_lookup: 0,
             subjects_max: SUBJECTS_MAX,
         }
@@ -139,7 +151,7 @@ impl Replica {
     }
 
     /// [`Raft::flush`], after a check of the proposals that wait.
-    pub fn flush(&mut self, now: MonotonicTime) -> Vec<Effect> {
+    pub fn flush(&mut self, now: MonotonicTime) -> Vec<ReplicaEffect> {
         self.application().waiting.assert_invariants(self.log());
         self.raft.flush(now)
     }
@@ -159,7 +171,7 @@ impl Replica {
         }
     }
 
-    /// How far a member's wall clock was ahead of the own clock in this term, in microseconds.
+    /// How far a member's wall clock was ahead of the local clock in this term, in microseconds.
     pub fn clock_offset(&self, member: MemberId) -> Option<i64> {
         self.application().clocks.offset_of(member, self.term())
     }
@@ -167,17 +179,17 @@ impl Replica {
     /// How far the time of this leader's next operation is ahead of the wall clocks of its quorum, in microseconds. `None` on other
     /// members, and while operations have no time.
     pub fn log_time_offset(&self, now: MonotonicTime) -> Option<i64> {
-        self.gives_time()
+        self.assigns_log_time()
             .then(|| self.application().clocks.offset_of_log(now, self.term()))?
     }
 
-    fn gives_time(&self) -> bool {
+    fn assigns_log_time(&self) -> bool {
         self.is_leader() && self.state().has_attributes()
     }
 
     /// The time for the next submission; 0 unless this member leads and operations have a time.
     pub fn next_time(&mut self, now: MonotonicTime) -> UnixMicros {
-        if !self.gives_time() {
+        if !self.assigns_log_time() {
             return UnixMicros::default();
         }
         let id = self.id();
@@ -191,10 +203,10 @@ impl Replica {
     }
 }
 
-impl Deref for Replica {
-    type Target = Raft<Hooks>;
+impl Deref for RaftReplica {
+    type Target = Raft<ConsensusCallbacks>;
 
-    fn deref(&self) -> &Raft<Hooks> {
+    fn deref(&self) -> &Raft<ConsensusCallbacks> {
         &self.raft
     }
 }

@@ -4,11 +4,11 @@ use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::MonotonicTime;
 
-use super::Replica;
-use crate::attributes::Submitter;
-use crate::entry::{Operations, Payload, Submission};
+use super::RaftReplica;
+use crate::attributes::SubmitterIdentity;
+use crate::entry::{Payload, Submission, SubmissionOperations};
 
-impl Replica {
+impl RaftReplica {
     /// The number of outputs in the log, uncommitted ones included, if this member leads at their feature level.
     pub fn appends_outputs_after(&self) -> Option<u64> {
         let appended = self.state().outputs;
@@ -18,7 +18,7 @@ impl Replica {
 
     /// Appends outputs if the log has exactly `after` outputs so far and this leader need not wait. `after` counts outputs, and is no
     /// operation index. Returns whether they were appended. Outputs get no more space than operations of clients.
-    pub fn append_outputs(&mut self, now: MonotonicTime, after: u64, outputs: &Operations) -> bool {
+    pub fn append_outputs(&mut self, now: MonotonicTime, after: u64, outputs: &SubmissionOperations) -> bool {
         self.raft.expire(now);
         if self.appends_outputs_after() != Some(after)
             || self.pause().is_some()
@@ -26,7 +26,11 @@ impl Replica {
         {
             return false;
         }
-        let submission = Submission::new(outputs.clone(), Submitter::state_machine(), self.next_time(now));
+        let submission = Submission::new(
+            outputs.clone(),
+            SubmitterIdentity::state_machine(),
+            self.next_time(now),
+        );
         let at = self.raft.append(Payload::Submission(submission));
         self.record_subjects(at);
         true

@@ -8,9 +8,9 @@ use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{MonotonicTime, UnixMicros};
 
-use super::Replica;
-use crate::attributes::{Envelope, Submitter};
-use crate::entry::{Operations, Payload, Submission};
+use super::RaftReplica;
+use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+use crate::entry::{Payload, Submission, SubmissionOperations};
 
 /// The subject of a tick. Clients cannot submit it.
 pub const TICK_SUBJECT: &str = "$tick";
@@ -20,23 +20,23 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Ticks {
+pub(super) struct TimerTickState {
     /// No tick is appended before this time.
     not_before: MonotonicTime,
     /// Ticks that this member has appended since its start.
     appended: u64,
 }
 
-/// The result of [`Replica::wake_state_machine`].
+/// The result of [`RaftReplica::wake_state_machine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wake {
+pub enum TimerWakeOutcome {
     /// A tick was appended.
     Appended,
-    /// Ask again at this time, or when anything has changed.
+    /// Call again at this time, or when anything has changed.
     Later(MonotonicTime),
 }
 
-impl Replica {
+impl RaftReplica {
     /// Appends a tick if this member leads and `wake_at` is due: the earliest deadline of its state machine after the operation `applied`.
     ///
     /// A tick gives the log a time at or after the deadline. So the next tick needs a later deadline, or a state machine that has applied
@@ -46,7 +46,7 @@ impl Replica {
         now: MonotonicTime,
         wake_at: UnixMicros,
         applied: OperationIndex,
-    ) -> Wake {
+    ) -> TimerWakeOutcome {
         self.raft.expire(now);
         let state = self.state();
         // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
@@ -54,21 +54,25 @@ impl Replica {
         plant!(self.config().planted, TickWhileBehind, let is_on_its_way = false);
         plant!(self.config().planted, OverdueDeadlineIgnored, let is_on_its_way = state.time >= wake_at);
         // Ticks get no more space than operations of clients, or they could fill a log without bound.
-        let may_append = self.gives_time() && self.pause().is_none() && self.check_space(now).is_ok();
+        let may_append = self.assigns_log_time() && self.pause().is_none() && self.check_space(now).is_ok();
         if is_on_its_way || !may_append {
-            return Wake::Later(MonotonicTime::NEVER);
+            return TimerWakeOutcome::Later(MonotonicTime::NEVER);
         }
         let time = self.next_time(now);
         let due = (now + (wake_at - time).min(WAIT_MAX)).max(self.ticks.not_before);
         if now < due {
-            return Wake::Later(due);
+            return TimerWakeOutcome::Later(due);
         }
         let at = self.raft.append(Payload::Submission(tick(time)));
         self.record_subjects(at);
         self.ticks.appended += 1;
-        plant!(self.config().planted, TicksUnlimited, return Wake::Appended);
+        plant!(
+            self.config().planted,
+            TicksUnlimited,
+            return TimerWakeOutcome::Appended
+        );
         self.ticks.not_before = now + TICK_INTERVAL;
-        Wake::Appended
+        TimerWakeOutcome::Appended
     }
 
     /// The number of ticks that this member has appended since its start.
@@ -78,9 +82,9 @@ impl Replica {
 }
 
 fn tick(time: UnixMicros) -> Submission {
-    let envelope = Envelope::new(TICK_SUBJECT, []).expect("the subject is valid");
-    let operations =
-        Operations::new(&[(envelope, Bytes::from_static(b"tick"))]).expect("the operation is valid");
-    let submitter = Submitter::new(Bytes::from_static(b"member")).expect("the identity is valid");
+    let envelope = OperationEnvelope::new(TICK_SUBJECT, []).expect("the subject is valid");
+    let operations = SubmissionOperations::new(&[(envelope, Bytes::from_static(b"tick"))])
+        .expect("the operation is valid");
+    let submitter = SubmitterIdentity::new(Bytes::from_static(b"member")).expect("the identity is valid");
     Submission::new(operations, submitter, time)
 }

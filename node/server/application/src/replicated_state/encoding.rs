@@ -7,27 +7,27 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_time::UnixMicros;
 
-use super::{Parent, ReplicatedState};
-use crate::codec::{DecodeError, get_flag, get_u8, get_u32, get_u64};
+use super::{ParentCluster, ReplicatedState};
+use crate::codec::{LogDecodeError, get_flag, get_u8, get_u32, get_u64};
 use crate::entry::OPERATIONS_MAX;
 use crate::entry::encoding::{
     decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters,
 };
-use crate::keys::Keys;
+use crate::keys::IdempotencyKeyTable;
 use crate::parked::ParkedSet;
-use crate::session::{AnswerFormat, Sessions};
-use crate::table::{GROUPS_MAX, Table};
+use crate::session::{SessionResponseFormat, SessionTable};
+use crate::table::{GROUPS_MAX, ReplicatedTable};
 
 /// This is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before
-/// it refuses the level, so it would call their fields corrupt. It refuses higher levels at once.
+/// it rejects the level, so it would call their fields corrupt. It rejects higher levels at once.
 const EXTENDED: u8 = 100;
 
-/// Larger operation indexes are refused, so that the operations that follow a snapshot always have an index.
+/// Larger operation indexes are rejected, so that the operations that follow a snapshot always have an index.
 const OPERATION_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Progress of an encoding in pieces. The replicated state must not change meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct EncodeProgress {
+pub struct StateEncodeProgress {
     begun: bool,
     /// The groups of the table after this name are still to be encoded.
     groups_after: Option<Arc<str>>,
@@ -38,7 +38,7 @@ pub struct EncodeProgress {
     ended: bool,
 }
 
-impl EncodeProgress {
+impl StateEncodeProgress {
     /// Whether the encoding is complete.
     pub fn is_complete(&self) -> bool {
         self.ended
@@ -48,10 +48,10 @@ impl EncodeProgress {
 impl ReplicatedState {
     /// Appends the next piece of the encoding that [`ReplicatedState::encode`] describes: about `bytes` of groups, keys or
     /// sessions, or all that remain.
-    pub fn encode_piece(&self, encoded: &mut EncodeProgress, bytes: usize, out: &mut Vec<u8>) {
+    pub fn encode_piece(&self, encoded: &mut StateEncodeProgress, bytes: usize, out: &mut Vec<u8>) {
         if !encoded.begun {
             encoded.begun = true;
-            self.encode_beginning(out);
+            self.encode_header(out);
             encoded.groups_after = Some(Arc::default());
         }
         if let Some(after) = &encoded.groups_after {
@@ -68,7 +68,7 @@ impl ReplicatedState {
         }
         match self
             .sessions
-            .encode_after(encoded.sessions_through, self.answer_format(), bytes, out)
+            .encode_after(encoded.sessions_through, self.response_format(), bytes, out)
         {
             Some(through) => encoded.sessions_through = through,
             None => encoded.ended = true,
@@ -81,24 +81,24 @@ impl ReplicatedState {
     /// encoding, which begins with the level: a level that needs more fields adds them here, and a member that does
     /// not support the level never decodes them. Level 3 adds `attributes_from u64, attributes_hash u64, time u64,
     /// number of keys u32, parked_revision u64` and the [parked set](ParkedSet::encode) after the parent, and the idempotency keys between
-    /// the number of sessions and the sessions, whose answers it stores as runs.
+    /// the number of sessions and the sessions, whose responses it stores as runs.
     ///
     /// Level 4 adds `table_revision u64` after the parked set, where version 0.2.0 expects a number too. If there are groups or
     /// outputs, the first byte is the level plus 100, `number of groups u8, outputs u64` follow the revision, and the groups come before
     /// the keys. The rehearsed level adds `rehearsed u64` before the limit of sessions.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_piece(&mut EncodeProgress::default(), usize::MAX, out);
+        self.encode_piece(&mut StateEncodeProgress::default(), usize::MAX, out);
     }
 
-    fn answer_format(&self) -> AnswerFormat {
+    fn response_format(&self) -> SessionResponseFormat {
         if self.has_attributes() {
-            AnswerFormat::Runs
+            SessionResponseFormat::Runs
         } else {
-            AnswerFormat::Single
+            SessionResponseFormat::Single
         }
     }
 
-    fn encode_beginning(&self, out: &mut Vec<u8>) {
+    fn encode_header(&self, out: &mut Vec<u8>) {
         let groups = u8::try_from(self.table.groups().len()).expect("groups are bounded");
         let is_extended = self.feature_level >= FeatureLevel::CONSUMERS && (groups > 0 || self.outputs > 0);
         out.put_u8(self.feature_level.get() + if is_extended { EXTENDED } else { 0 });
@@ -137,25 +137,25 @@ impl ReplicatedState {
         if self.feature_level >= FeatureLevel::REHEARSED {
             out.put_u64_le(self.rehearsed);
         }
-        self.sessions.encode_beginning(out);
+        self.sessions.encode_header(out);
     }
 
     /// Decodes the state of a log that ends at `at`. The bytes may come from another member, so every field is checked.
-    pub fn decode(from: Bytes, at: LogIndex) -> Result<Self, DecodeError> {
-        let mut decoder = Decoder::new(at);
+    pub fn decode(from: Bytes, at: LogIndex) -> Result<Self, LogDecodeError> {
+        let mut decoder = ReplicatedStateDecoder::new(at);
         decoder.push(from);
         decoder.finish()
     }
 
     /// Decodes everything before the groups, keys and sessions, and their numbers.
-    fn decode_beginning(from: &mut Bytes, at: LogIndex) -> Result<(Self, Missing), DecodeError> {
+    fn decode_header(from: &mut Bytes, at: LogIndex) -> Result<(Self, RemainingItemCounts), LogDecodeError> {
         let (feature_level, is_extended) =
-            level_of(get_u8(from)?).ok_or(DecodeError::Field("feature level"))?;
+            level_of(get_u8(from)?).ok_or(LogDecodeError::Field("feature level"))?;
         if feature_level > FeatureLevel::REHEARSED {
-            return Err(DecodeError::FeatureLevel(feature_level));
+            return Err(LogDecodeError::FeatureLevel(feature_level));
         }
         if !feature_level.is_used() {
-            return Err(DecodeError::Field("feature level"));
+            return Err(LogDecodeError::Field("feature level"));
         }
         let has_attributes = feature_level >= FeatureLevel::ATTRIBUTES;
         let operation_index = OperationIndex(get_u64(from)?);
@@ -163,10 +163,10 @@ impl ReplicatedState {
         let executed_through = OperationIndex(get_u64(from)?);
         let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
         if operation_index.0 > at.0.saturating_mul(per_entry).min(OPERATION_INDEX_MAX) {
-            return Err(DecodeError::Field("operation index"));
+            return Err(LogDecodeError::Field("operation index"));
         }
         if executed_through > operation_index {
-            return Err(DecodeError::Field("execution progress"));
+            return Err(LogDecodeError::Field("execution progress"));
         }
         let configuration = if get_flag(from, "joint flag")? {
             decode_joint_configuration(from)?
@@ -174,18 +174,18 @@ impl ReplicatedState {
             decode_configuration(from)?
         };
         if configuration.version > at {
-            return Err(DecodeError::Field("configuration version"));
+            return Err(LogDecodeError::Field("configuration version"));
         }
         let parent = match ClusterId::new(get_u64(from)?) {
             None => None,
-            Some(cluster) => Some(Parent {
+            Some(cluster) => Some(ParentCluster {
                 cluster,
                 operation_index: OperationIndex(get_u64(from)?),
                 running_hash: get_u64(from)?,
             }),
         };
         if parent.is_some_and(|parent| parent.operation_index > operation_index) {
-            return Err(DecodeError::Field("parent"));
+            return Err(LogDecodeError::Field("parent"));
         }
         let (attributes_from, attributes_hash, time, keys) = if has_attributes {
             (
@@ -202,7 +202,7 @@ impl ReplicatedState {
             && (!(1..=operation_index.0 + 1).contains(&attributes_from.0)
                 || has_none != (attributes_hash == 0))
         {
-            return Err(DecodeError::Field("first operation with attributes"));
+            return Err(LogDecodeError::Field("first operation with attributes"));
         }
         let (parked_revision, parked) = if has_attributes {
             decode_parked(from, operation_index)?
@@ -215,7 +215,7 @@ impl ReplicatedState {
             0
         };
         if table_revision > at.0 {
-            return Err(DecodeError::Field("table"));
+            return Err(LogDecodeError::Field("table"));
         }
         let (groups, outputs) = if is_extended {
             decode_extension(from, operation_index)?
@@ -227,20 +227,20 @@ impl ReplicatedState {
         } else {
             0
         };
-        let (sessions, count) = Sessions::decode_beginning(from)?;
+        let (sessions, count) = SessionTable::decode_header(from)?;
         let replicated_state = Self {
             operation_index,
             running_hash,
             attributes_hash,
             attributes_from,
             time,
-            keys: Keys::default(),
+            keys: IdempotencyKeyTable::default(),
             configuration,
             sessions,
             executed_through,
             parked,
             parked_revision,
-            table: Table::default(),
+            table: ReplicatedTable::default(),
             table_revision,
             outputs,
             parent,
@@ -248,11 +248,11 @@ impl ReplicatedState {
             rehearsed,
         };
         if keys > replicated_state.keys_max() {
-            return Err(DecodeError::Field("number of idempotency keys"));
+            return Err(LogDecodeError::Field("number of idempotency keys"));
         }
         Ok((
             replicated_state,
-            Missing {
+            RemainingItemCounts {
                 groups,
                 keys,
                 sessions: count,
@@ -269,31 +269,31 @@ fn level_of(first: u8) -> Option<(FeatureLevel, bool)> {
 }
 
 /// Decodes the numbers of groups and of outputs, of a log that ends with the operation `last`.
-fn decode_extension(from: &mut Bytes, last: OperationIndex) -> Result<(usize, u64), DecodeError> {
+fn decode_extension(from: &mut Bytes, last: OperationIndex) -> Result<(usize, u64), LogDecodeError> {
     let groups = usize::from(get_u8(from)?);
     let outputs = get_u64(from)?;
     if outputs > last.0 {
-        return Err(DecodeError::Field("number of outputs"));
+        return Err(LogDecodeError::Field("number of outputs"));
     }
     if groups > GROUPS_MAX || (groups, outputs) == (0, 0) {
-        return Err(DecodeError::Field("table"));
+        return Err(LogDecodeError::Field("table"));
     }
     Ok((groups, outputs))
 }
 
 /// Decodes the parked set of a log that ends with the operation `last`, and its revision.
-fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), DecodeError> {
+fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), LogDecodeError> {
     let revision = get_u64(from)?;
     let parked = ParkedSet::decode(from)?;
     if parked.last() > last {
-        return Err(DecodeError::Field("parked set"));
+        return Err(LogDecodeError::Field("parked set"));
     }
     Ok((revision, Arc::new(parked)))
 }
 
 /// The numbers of groups, keys and sessions that are still to be decoded.
 #[derive(Debug, PartialEq, Eq, Default)]
-struct Missing {
+struct RemainingItemCounts {
     groups: usize,
     keys: usize,
     sessions: usize,
@@ -302,17 +302,17 @@ struct Missing {
 /// Decodes a replicated state from pieces, in the order of [`ReplicatedState::encode`]. The encoding of sessions is much
 /// larger than the memory that they take, so it is never held as a whole.
 #[derive(Debug)]
-pub struct Decoder {
+pub struct ReplicatedStateDecoder {
     at: LogIndex,
     /// The first byte, once it is there.
     first: Option<u8>,
     /// The end of the last piece, which is incomplete without the next.
     rest: Bytes,
     /// The state so far; `None` until everything before the groups, keys and sessions is there.
-    decoded: Result<Option<(ReplicatedState, Missing)>, DecodeError>,
+    decoded: Result<Option<(ReplicatedState, RemainingItemCounts)>, LogDecodeError>,
 }
 
-impl Decoder {
+impl ReplicatedStateDecoder {
     /// Begins with the state of a log that ends at `at`.
     pub fn new(at: LogIndex) -> Self {
         Self {
@@ -339,7 +339,7 @@ impl Decoder {
             match self.decode_next(&mut from) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(DecodeError::Short) => {
+                Err(LogDecodeError::Truncated) => {
                     from = before;
                     break;
                 }
@@ -354,13 +354,13 @@ impl Decoder {
         self.rest = Bytes::copy_from_slice(&from);
     }
 
-    /// Decodes the beginning, a group, a key or a session. Returns false if nothing is missing.
-    fn decode_next(&mut self, from: &mut Bytes) -> Result<bool, DecodeError> {
+    /// Decodes the header, a group, a key or a session. Returns false if nothing is missing.
+    fn decode_next(&mut self, from: &mut Bytes) -> Result<bool, LogDecodeError> {
         match &mut self.decoded {
-            Ok(None) => self.decoded = Ok(Some(ReplicatedState::decode_beginning(from, self.at)?)),
+            Ok(None) => self.decoded = Ok(Some(ReplicatedState::decode_header(from, self.at)?)),
             Ok(Some((
                 replicated_state,
-                Missing {
+                RemainingItemCounts {
                     groups: missing @ 1..,
                     ..
                 },
@@ -370,7 +370,7 @@ impl Decoder {
             }
             Ok(Some((
                 replicated_state,
-                Missing {
+                RemainingItemCounts {
                     keys: missing @ 1.., ..
                 },
             ))) => {
@@ -380,12 +380,12 @@ impl Decoder {
             }
             Ok(Some((
                 replicated_state,
-                Missing {
+                RemainingItemCounts {
                     sessions: missing @ 1..,
                     ..
                 },
             ))) => {
-                let format = replicated_state.answer_format();
+                let format = replicated_state.response_format();
                 let operations = replicated_state.operation_index;
                 replicated_state
                     .sessions
@@ -398,17 +398,17 @@ impl Decoder {
     }
 
     /// The replicated state, after the last piece.
-    pub fn finish(self) -> Result<ReplicatedState, DecodeError> {
+    pub fn finish(self) -> Result<ReplicatedState, LogDecodeError> {
         let finished = self.decoded.and_then(|decoded| {
-            match decoded.filter(|(_, missing)| *missing == Missing::default()) {
+            match decoded.filter(|(_, missing)| *missing == RemainingItemCounts::default()) {
                 Some((replicated_state, _)) if self.rest.is_empty() => Ok(replicated_state),
-                Some(_) => Err(DecodeError::Long(self.rest.len())),
-                None => Err(DecodeError::Short),
+                Some(_) => Err(LogDecodeError::TrailingBytes(self.rest.len())),
+                None => Err(LogDecodeError::Truncated),
             }
         });
         // The next version gives the number of the rehearsed level to a real level, whose snapshots are not corrupt.
         finished.map_err(|error| match self.first.and_then(level_of) {
-            Some((level, _)) if level > FeatureLevel::LATEST => DecodeError::FeatureLevel(level),
+            Some((level, _)) if level > FeatureLevel::LATEST => LogDecodeError::FeatureLevel(level),
             _ => error,
         })
     }

@@ -1,6 +1,6 @@
 //! The replicated state: sessions, keys, configuration, feature level, parked set, table, time and hashes after a prefix of the log. It is
-//! a pure function of that prefix, except that members may forget answers of idle sessions. [`LogState`](crate::log_state::LogState) keeps it
-//! for the end of the log and rewinds it when entries are truncated.
+//! a pure function of that prefix, except that members may forget responses of idle sessions.
+//! [`ReplicaLogState`](crate::log_state::ReplicaLogState) keeps it for the end of the log and rewinds it when entries are truncated.
 
 mod encoding;
 #[cfg(test)]
@@ -12,12 +12,12 @@ use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
 use thiserror::Error;
 
-use crate::entry::{Entry, Hashes, Payload, Submission};
-use crate::keys::{self, KEYS_PER_SESSION, KeyUse, Keys};
-use crate::parked::{Changes, ParkedSet};
-use crate::session::{self, Sessions};
-use crate::table::{self, Table};
-pub use encoding::{Decoder, EncodeProgress};
+use crate::entry::{ChainedHashes, LogEntry, Payload, Submission};
+use crate::keys::{self, IdempotencyKeyTable, IdempotencyKeyUse, KEYS_PER_SESSION};
+use crate::parked::{ParkedSet, ParkedSetDelta};
+use crate::session::{self, SessionTable};
+use crate::table::{self, ReplicatedTable};
+pub use encoding::{ReplicatedStateDecoder, StateEncodeProgress};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
@@ -25,7 +25,7 @@ use raftlog_time::UnixMicros;
 
 /// The cluster from which this cluster was recovered, and the last operation that both share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Parent {
+pub struct ParentCluster {
     /// Its ID.
     pub cluster: ClusterId,
     /// Index of the last shared operation.
@@ -48,11 +48,11 @@ pub struct ReplicatedState {
     /// The time of the last operation.
     pub time: UnixMicros,
     /// Idempotency keys, at most [`ReplicatedState::keys_max`].
-    pub keys: Keys,
+    pub keys: IdempotencyKeyTable,
     /// The latest configuration.
     pub configuration: Configuration,
     /// Client sessions.
-    pub sessions: Sessions,
+    pub sessions: SessionTable,
     /// The execution progress mark: operations that leaders' replicators have executed (`executeOn: leader`).
     pub executed_through: OperationIndex,
     /// The operations that leaders' replicators have parked, dropped or skipped; empty below [`FeatureLevel::ATTRIBUTES`].
@@ -60,13 +60,13 @@ pub struct ReplicatedState {
     /// The number of entries that have changed `parked`.
     pub parked_revision: u64,
     /// The consumers; empty below [`FeatureLevel::CONSUMERS`].
-    pub table: Table,
+    pub table: ReplicatedTable,
     /// The number of entries that have changed `table`.
     pub table_revision: u64,
     /// The number of operations that are [outputs](crate::outputs); 0 below [`FeatureLevel::OUTPUTS`].
     pub outputs: u64,
     /// The cluster from which this cluster was recovered, if any.
-    pub parent: Option<Parent>,
+    pub parent: Option<ParentCluster>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
     pub feature_level: FeatureLevel,
     /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
@@ -76,29 +76,29 @@ pub struct ReplicatedState {
 
 /// The undo record of one [`ReplicatedState::apply`]: the values before the entry, or `None` for what it has not changed.
 #[derive(Debug)]
-pub struct Undo {
+pub struct ReplicatedStateUndo {
     operation_index: OperationIndex,
-    hashes: Hashes,
+    hashes: ChainedHashes,
     time: UnixMicros,
-    pub(crate) keys: Option<Box<keys::Undo>>,
+    pub(crate) keys: Option<Box<keys::KeyTableUndo>>,
     pub(crate) executed_through: OperationIndex,
     /// The changes that restore the parked set.
-    pub(crate) parked: Option<Box<Changes>>,
+    pub(crate) parked: Option<Box<ParkedSetDelta>>,
     pub(crate) parked_revision: u64,
     /// The changes that restore the table.
-    pub(crate) table: Option<Box<table::Changes>>,
+    pub(crate) table: Option<Box<table::ReplicatedTableDelta>>,
     pub(crate) table_revision: u64,
     pub(crate) feature_level: FeatureLevel,
     pub(crate) outputs: u64,
     pub(crate) configuration: Option<Configuration>,
-    pub(crate) session: Option<session::Undo>,
+    pub(crate) session: Option<session::SessionUndo>,
     /// The sessions and the parent that a recovery replaced.
-    pub(crate) recovered: Option<Box<(Sessions, Option<Parent>)>>,
+    pub(crate) recovered: Option<Box<(SessionTable, Option<ParentCluster>)>>,
 }
 
 /// An entry does not continue the log before it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Mismatch {
+pub enum EntryValidationError {
     /// Operation indexes have no gaps.
     #[error("entry {at} has operation index {found} where {expected} comes next")]
     OperationIndex {
@@ -189,7 +189,7 @@ impl ReplicatedState {
     }
 
     /// Whether the next entry may change the table like this.
-    pub fn accepts(&self, changes: &table::Changes) -> bool {
+    pub fn accepts(&self, changes: &table::ReplicatedTableDelta) -> bool {
         self.feature_level >= FeatureLevel::CONSUMERS && self.table.accepts(changes)
     }
 
@@ -199,8 +199,8 @@ impl ReplicatedState {
     }
 
     /// Both hashes at the last operation.
-    pub fn hashes(&self) -> Hashes {
-        Hashes {
+    pub fn hashes(&self) -> ChainedHashes {
+        ChainedHashes {
             running: self.running_hash,
             attributes: self.attributes_hash,
         }
@@ -216,15 +216,16 @@ impl ReplicatedState {
     }
 
     /// Creates the next entry, with that payload. A submission gets its hashes here.
-    pub fn next_entry(&self, log_index: LogIndex, term: Term, mut payload: Payload) -> Entry {
-        let (operation_index, hashes) = payload.continued(term, self.operation_index, self.hashes());
+    pub fn next_entry(&self, log_index: LogIndex, term: Term, mut payload: Payload) -> LogEntry {
+        let (operation_index, hashes) =
+            payload.index_and_hashes_after(term, self.operation_index, self.hashes());
         if let Payload::Submission(submission) = &mut payload {
             submission.attributes_hash = hashes.attributes;
             if submission.operations.count() > 1 {
                 submission.before = self.hashes();
             }
         }
-        Entry {
+        LogEntry {
             log_index,
             term,
             operation_index,
@@ -234,42 +235,48 @@ impl ReplicatedState {
     }
 
     /// Checks that an entry continues this prefix.
-    pub fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
+    pub fn check(&self, entry: &LogEntry) -> Result<(), EntryValidationError> {
         let at = entry.log_index;
         let (operation_index, hashes) =
             entry
                 .payload
-                .continued(entry.term, self.operation_index, self.hashes());
+                .index_and_hashes_after(entry.term, self.operation_index, self.hashes());
         let running_hash = hashes.running;
         if entry.operation_index != operation_index {
-            return Err(Mismatch::OperationIndex {
+            return Err(EntryValidationError::OperationIndex {
                 at,
                 found: entry.operation_index,
                 expected: operation_index,
             });
         }
         if entry.running_hash != running_hash {
-            return Err(Mismatch::RunningHash {
+            return Err(EntryValidationError::RunningHash {
                 at,
                 found: entry.running_hash,
                 expected: running_hash,
             });
         }
         match &entry.payload {
-            Payload::Operation(_) if self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Operation(_) if self.has_attributes() => {
+                Err(EntryValidationError::Form(at, self.feature_level))
+            }
             Payload::Submission(submission) => self.check_submission(at, submission, hashes.attributes),
             Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } if c.version != at => {
-                Err(Mismatch::ConfigurationVersion { at, found: c.version })
+                Err(EntryValidationError::ConfigurationVersion { at, found: c.version })
             }
             &Payload::FeatureLevel(to) if to <= self.feature_level || !to.is_used() => {
                 let from = self.feature_level;
-                Err(Mismatch::FeatureLevel { at, from, to })
+                Err(EntryValidationError::FeatureLevel { at, from, to })
             }
-            Payload::Parking { .. } if !self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Parking { .. } if !self.has_attributes() => {
+                Err(EntryValidationError::Form(at, self.feature_level))
+            }
             Payload::Parking { changes, .. } if !self.parked.accepts(changes, operation_index) => {
-                Err(Mismatch::Parking(at))
+                Err(EntryValidationError::Parking(at))
             }
-            Payload::Table(changes) if !self.accepts(changes) => Err(Mismatch::Table(at)),
+            Payload::ConsumerCheckpoint(changes) if !self.accepts(changes) => {
+                Err(EntryValidationError::Table(at))
+            }
             &(Payload::ExecutionProgress {
                 executed_through: found,
             }
@@ -278,30 +285,35 @@ impl ReplicatedState {
                 ..
             }) if found > operation_index => {
                 let last = operation_index;
-                Err(Mismatch::ExecutionProgress { at, found, last })
+                Err(EntryValidationError::ExecutionProgress { at, found, last })
             }
             _ => Ok(()),
         }
     }
 
-    fn check_submission(&self, at: LogIndex, submission: &Submission, expected: u64) -> Result<(), Mismatch> {
+    fn check_submission(
+        &self,
+        at: LogIndex,
+        submission: &Submission,
+        expected: u64,
+    ) -> Result<(), EntryValidationError> {
         let found = submission.attributes_hash;
         if !self.has_attributes() {
-            Err(Mismatch::Form(at, self.feature_level))
+            Err(EntryValidationError::Form(at, self.feature_level))
         } else if found != expected {
-            Err(Mismatch::AttributesHash { at, found, expected })
+            Err(EntryValidationError::AttributesHash { at, found, expected })
         } else if submission.operations.count() > 1 && submission.before != self.hashes() {
-            Err(Mismatch::HashesBefore(at))
+            Err(EntryValidationError::HashesBefore(at))
         } else if submission.time < self.time {
-            Err(Mismatch::Time(at))
+            Err(EntryValidationError::Time(at))
         } else {
             Ok(())
         }
     }
 
     /// Applies an entry that has passed [`ReplicatedState::check`].
-    pub fn apply(&mut self, entry: &Entry) -> Undo {
-        let mut undo = Undo {
+    pub fn apply(&mut self, entry: &LogEntry) -> ReplicatedStateUndo {
+        let mut undo = ReplicatedStateUndo {
             operation_index: self.operation_index,
             hashes: self.hashes(),
             time: self.time,
@@ -334,10 +346,11 @@ impl ReplicatedState {
                 let stamp = submission.session.as_ref();
                 undo.session = stamp.map(|stamp| self.sessions.append(stamp, entry.log_index, first));
                 if submission.key.is_some() || !self.keys.is_empty() {
-                    let used = submission
-                        .key
-                        .as_deref()
-                        .map(|&stamp| KeyUse { stamp, first, time });
+                    let used =
+                        submission
+                            .key
+                            .as_deref()
+                            .map(|&stamp| IdempotencyKeyUse { stamp, first, time });
                     undo.keys = self.keys.apply(time, used, self.keys_max());
                 }
                 self.time = time;
@@ -364,7 +377,7 @@ impl ReplicatedState {
                 self.parked_revision = self.parked_revision.wrapping_add(1);
                 undo.parked = Some(Box::new(Arc::make_mut(&mut self.parked).apply(changes)));
             }
-            Payload::Table(changes) => {
+            Payload::ConsumerCheckpoint(changes) => {
                 self.table_revision += 1;
                 undo.table = Some(Box::new(self.table.apply(changes)));
             }
@@ -373,7 +386,7 @@ impl ReplicatedState {
                 configuration,
             } => {
                 undo.configuration = Some(std::mem::replace(&mut self.configuration, configuration.clone()));
-                let parent = Parent {
+                let parent = ParentCluster {
                     cluster: *parent,
                     operation_index: self.operation_index,
                     running_hash: self.running_hash,
@@ -402,16 +415,16 @@ impl ReplicatedState {
 
     /// Applies an entry like [`ReplicatedState::apply`], permanently. `later` is the state of the same log after this or later
     /// entries. Both then share most of the memory that sessions take.
-    pub fn follow(&mut self, entry: &Entry, later: &Self) {
+    pub fn apply_permanently(&mut self, entry: &LogEntry, later: &Self) {
         self.apply(entry);
         if let Some(stamp) = entry.session() {
-            self.sessions.share_answers(&stamp.client_id, &later.sessions);
+            self.sessions.share_responses(&stamp.client_id, &later.sessions);
         }
-        while self.sessions.forget_answers(entry.log_index).is_some() {}
+        while self.sessions.forget_responses(entry.log_index).is_some() {}
     }
 
     /// Undoes the latest [`ReplicatedState::apply`] that has not been undone.
-    pub fn revert(&mut self, undo: Undo) {
+    pub fn revert(&mut self, undo: ReplicatedStateUndo) {
         self.operation_index = undo.operation_index;
         self.running_hash = undo.hashes.running;
         self.attributes_hash = undo.hashes.attributes;

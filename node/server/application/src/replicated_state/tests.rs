@@ -6,8 +6,8 @@ use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{Member, OldVoter};
 
 use super::*;
-use crate::entry::{Operation, SessionStamp};
-use crate::session::ANSWERS_PER_SESSION_MAX;
+use crate::entry::{PlainOperation, SessionStamp};
+use crate::session::RESPONSES_PER_SESSION_MAX;
 
 fn payload() -> impl Strategy<Value = Payload> {
     let stamp =
@@ -28,7 +28,7 @@ fn payload() -> impl Strategy<Value = Payload> {
             parent: ClusterId::new(parent).unwrap(),
             configuration: configuration(),
         }),
-        proptest::option::of(stamp).prop_map(|session| Payload::Operation(Operation {
+        proptest::option::of(stamp).prop_map(|session| Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"op"),
             session
         })),
@@ -53,7 +53,7 @@ fn at_position(payload: Payload, replicated_state: &ReplicatedState, at: LogInde
 /// The state after these entries, and the log index of the last entry.
 fn state_after(payloads: Vec<Payload>) -> (ReplicatedState, LogIndex) {
     let mut replicated_state = ReplicatedState {
-        sessions: Sessions::with_limit(2),
+        sessions: SessionTable::with_limit(2),
         ..ReplicatedState::new(configuration())
     };
     let mut at = LogIndex(0);
@@ -73,7 +73,7 @@ fn encoding_in_pieces_equals_the_whole() {
         acknowledged_through: 0,
     };
     let operation = |client| {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"op"),
             session: Some(stamp(client)),
         })
@@ -87,7 +87,7 @@ fn encoding_in_pieces_equals_the_whole() {
     let whole = encoded(&replicated_state);
     for bytes in [1, 100, usize::MAX] {
         let mut pieces = Vec::new();
-        let mut progress = EncodeProgress::default();
+        let mut progress = StateEncodeProgress::default();
         let mut count = 0;
         while !progress.is_complete() {
             replicated_state.encode_piece(&mut progress, bytes, &mut pieces);
@@ -97,7 +97,7 @@ fn encoding_in_pieces_equals_the_whole() {
         assert!(bytes > 1 || count >= 20, "{count} pieces");
     }
     for length in [1, 7, 100, whole.len()] {
-        let mut decoder = Decoder::new(LogIndex(20));
+        let mut decoder = ReplicatedStateDecoder::new(LogIndex(20));
         for piece in whole.chunks(length) {
             decoder.push(Bytes::copy_from_slice(piece));
         }
@@ -172,7 +172,7 @@ proptest! {
         payloads in proptest::collection::vec(payload(), 1..60),
         cut in 0..60usize,
     ) {
-        let mut replicated_state = ReplicatedState { sessions: Sessions::with_limit(2), ..ReplicatedState::default() };
+        let mut replicated_state = ReplicatedState { sessions: SessionTable::with_limit(2), ..ReplicatedState::default() };
         let mut states = vec![replicated_state.clone()];
         let mut undos = Vec::new();
         for (at, payload) in (1..).zip(payloads) {
@@ -211,14 +211,14 @@ fn joint_configuration_decodes_to_itself() {
 
 #[test]
 fn full_session_decodes_to_itself() {
-    let most = ANSWERS_PER_SESSION_MAX as u64 + 10;
+    let most = RESPONSES_PER_SESSION_MAX as u64 + 10;
     let operation = |sequence| {
         let stamp = SessionStamp {
             client_id: "c".into(),
             sequence,
             acknowledged_through: 0,
         };
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"x"),
             session: Some(stamp),
         })
@@ -239,7 +239,7 @@ fn state_that_follows_another_shares_its_sessions() {
             sequence,
             acknowledged_through: 0,
         };
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"x"),
             session: Some(stamp),
         })
@@ -253,7 +253,7 @@ fn state_that_follows_another_shares_its_sessions() {
     }
     let mut following = ReplicatedState::default();
     for (count, entry) in (1..).zip(&entries) {
-        following.follow(entry, &leading);
+        following.apply_permanently(entry, &leading);
         let expected = entries[..count]
             .iter()
             .fold(ReplicatedState::default(), |mut state, entry| {
@@ -263,12 +263,12 @@ fn state_that_follows_another_shares_its_sessions() {
         assert_eq!(following, expected, "after {count} entries");
         assert_eq!(following.sessions.bytes(), expected.sessions.bytes());
     }
-    assert!(following.sessions.shares_answers(&leading.sessions));
+    assert!(following.sessions.shares_responses(&leading.sessions));
     let entry = leading.next_entry(LogIndex(7), Term(1), operation(0, 9));
     let before = following.clone();
     leading.apply(&entry);
     assert_eq!(following, before, "a change affects one of the two");
-    assert!(!following.sessions.shares_answers(&leading.sessions));
+    assert!(!following.sessions.shares_responses(&leading.sessions));
 }
 
 /// No memory is reserved for encoded lengths, and each limit is checked.
@@ -308,7 +308,7 @@ fn decoder_rejects_inconsistent_fields() {
 #[test]
 fn recovered_cluster_keeps_operations_and_drops_sessions() {
     let operation = || {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"x"),
             session: None,
         })
@@ -329,7 +329,7 @@ fn recovered_cluster_keeps_operations_and_drops_sessions() {
         (OperationIndex(2), before.running_hash)
     );
     assert!(replicated_state.sessions.is_empty() && replicated_state.configuration.version == at + 1);
-    let common = Parent {
+    let common = ParentCluster {
         cluster: parent,
         operation_index: OperationIndex(2),
         running_hash: before.running_hash,
@@ -346,7 +346,7 @@ fn recovered_cluster_keeps_operations_and_drops_sessions() {
 #[test]
 fn operation_indexes_have_no_gaps() {
     let operation = || {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"x"),
             session: None,
         })
@@ -381,7 +381,7 @@ fn operation_indexes_have_no_gaps() {
 #[test]
 fn execution_progress_mark_goes_back_only_on_truncation() {
     let operation = || {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: Bytes::from_static(b"x"),
             session: None,
         })
@@ -419,30 +419,30 @@ fn check_names_the_mismatch() {
     let entry = replicated_state.next_entry(
         LogIndex(1),
         Term(1),
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: "x".into(),
             session: None,
         }),
     );
-    let gap = Entry {
+    let gap = LogEntry {
         operation_index: OperationIndex(2),
         ..entry.clone()
     };
     assert!(matches!(
         replicated_state.check(&gap),
-        Err(Mismatch::OperationIndex {
+        Err(EntryValidationError::OperationIndex {
             found: OperationIndex(2),
             expected: OperationIndex(1),
             ..
         })
     ));
-    let other = Entry {
+    let other = LogEntry {
         running_hash: 1,
         ..entry
     };
     assert!(matches!(
         replicated_state.check(&other),
-        Err(Mismatch::RunningHash { .. })
+        Err(EntryValidationError::RunningHash { .. })
     ));
     let ahead = replicated_state.next_entry(
         LogIndex(1),
@@ -453,7 +453,7 @@ fn check_names_the_mismatch() {
     );
     assert!(matches!(
         replicated_state.check(&ahead),
-        Err(Mismatch::ExecutionProgress {
+        Err(EntryValidationError::ExecutionProgress {
             found: OperationIndex(1),
             last: OperationIndex(0),
             ..
@@ -463,13 +463,13 @@ fn check_names_the_mismatch() {
 
 #[test]
 fn outputs_are_counted_rewound_and_kept_in_snapshots() {
-    use crate::attributes::{Envelope, Submitter};
-    use crate::entry::Operations;
+    use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+    use crate::entry::SubmissionOperations;
 
     let submission = |submitter: &'static str| {
-        let operation = (Envelope::default(), Bytes::from_static(b"data"));
-        let operations = Operations::new(&[operation.clone(), operation]).unwrap();
-        let submitter = Submitter::new(submitter.into()).unwrap();
+        let operation = (OperationEnvelope::default(), Bytes::from_static(b"data"));
+        let operations = SubmissionOperations::new(&[operation.clone(), operation]).unwrap();
+        let submitter = SubmitterIdentity::new(submitter.into()).unwrap();
         Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)))
     };
     let log = [

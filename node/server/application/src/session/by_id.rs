@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::Session;
+use super::ClientSession;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct SessionsById {
     /// In no order.
-    rows: Vec<(Arc<str>, Session)>,
+    rows: Vec<(Arc<str>, ClientSession)>,
     /// The position of each ID in `rows`.
     positions: BTreeMap<Arc<str>, usize>,
     /// The position that was last changed. It may have another session by now, or none.
@@ -29,24 +29,24 @@ impl SessionsById {
         }
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&Session> {
+    pub(super) fn get(&self, id: &str) -> Option<&ClientSession> {
         self.position(id).map(|position| &self.rows[position].1)
     }
 
-    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut Session> {
+    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut ClientSession> {
         self.latest = self.position(id)?;
         Some(&mut self.rows[self.latest].1)
     }
 
     /// Adds a session under an ID that has none.
-    pub(super) fn insert(&mut self, id: Arc<str>, session: Session) -> &mut Session {
+    pub(super) fn insert(&mut self, id: Arc<str>, session: ClientSession) -> &mut ClientSession {
         self.latest = self.rows.len();
         let other = self.positions.insert(Arc::clone(&id), self.latest);
         assert!(other.is_none(), "a client has one session");
         &mut self.rows.push_mut((id, session)).1
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> Option<Session> {
+    pub(super) fn remove(&mut self, id: &str) -> Option<ClientSession> {
         let position = self.positions.remove(id)?;
         let (_, session) = self.rows.swap_remove(position);
         if let Some((moved, _)) = self.rows.get(position) {
@@ -56,12 +56,12 @@ impl SessionsById {
     }
 
     /// In the order of the IDs.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Arc<str>, Session)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(Arc<str>, ClientSession)> {
         self.positions.values().map(|&position| &self.rows[position])
     }
 
     /// The IDs that begin with `prefix` and are longer.
-    pub(super) fn extending<'a, 'p>(
+    pub(super) fn ids_with_prefix<'a, 'p>(
         &'a self,
         prefix: &'p str,
     ) -> impl Iterator<Item = &'a Arc<str>> + use<'a, 'p> {
@@ -90,7 +90,7 @@ mod tests {
     fn table(ids: &[&str]) -> SessionsById {
         let mut table = SessionsById::default();
         for &id in ids {
-            table.insert(id.into(), Session::default()).last_use = LogIndex(id.len() as u64);
+            table.insert(id.into(), ClientSession::default()).last_use = LogIndex(id.len() as u64);
         }
         table
     }

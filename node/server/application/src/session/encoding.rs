@@ -5,25 +5,25 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
-use super::answers::Answers;
-use super::{ANSWERS_PER_SESSION_MAX, SESSIONS_MAX, Session, Sessions};
-use crate::codec::{DecodeError, get_text, get_u16, get_u32, get_u64, put_text};
+use super::responses::SessionResponses;
+use super::{ClientSession, RESPONSES_PER_SESSION_MAX, SESSIONS_MAX, SessionTable};
+use crate::codec::{LogDecodeError, get_text, get_u16, get_u32, get_u64, put_text};
 use crate::entry::CLIENT_ID_BYTES_MAX;
 
-/// How the answers of a session are encoded.
+/// How the responses of a session are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AnswerFormat {
+pub(crate) enum SessionResponseFormat {
     /// Below feature level 3: `sequence u64, operation_index u64` for each.
     Single,
     /// From feature level 3 on: `sequence u64, operation_index u64, length u16` for each longest run of consecutive sequences and indexes.
     Runs,
 }
 
-impl Sessions {
-    /// Appends the beginning of the snapshot encoding. The whole encoding is `limit u32, count u32`, then the sessions
-    /// in the order of their last use: `client_id (length u16, UTF-8), last_use u64, remembers_from u64, count u16`,
-    /// and that many answers in ascending order, see [`AnswerFormat`].
-    pub(crate) fn encode_beginning(&self, out: &mut Vec<u8>) {
+impl SessionTable {
+    /// Appends the header of the snapshot encoding. The whole encoding is `limit u32, count u32`, then the sessions in the order of their
+    /// last use: `client_id (length u16, UTF-8), last_use u64, remembers_from u64, count u16`, and that many responses in ascending order,
+    /// see [`SessionResponseFormat`].
+    pub(crate) fn encode_header(&self, out: &mut Vec<u8>) {
         let number = |number: usize| u32::try_from(number).expect("sessions are bounded");
         out.put_u32_le(number(self.limit));
         out.put_u32_le(number(self.by_use.len()));
@@ -34,7 +34,7 @@ impl Sessions {
     pub(crate) fn encode_after(
         &self,
         after: LogIndex,
-        format: AnswerFormat,
+        format: SessionResponseFormat,
         bytes: usize,
         out: &mut Vec<u8>,
     ) -> Option<LogIndex> {
@@ -44,14 +44,18 @@ impl Sessions {
             put_text(id, out);
             out.put_u64_le(session.last_use.0);
             out.put_u64_le(session.remembers_from);
-            out.put_u16_le(u16::try_from(session.answers.len()).expect("answers are bounded"));
-            for (sequence, index, length) in session.answers.longest_runs() {
-                let encoded = if format == AnswerFormat::Runs { 1 } else { length };
+            out.put_u16_le(u16::try_from(session.responses.len()).expect("answers are bounded"));
+            for (sequence, index, length) in session.responses.longest_runs() {
+                let encoded = if format == SessionResponseFormat::Runs {
+                    1
+                } else {
+                    length
+                };
                 for offset in 0..encoded {
                     out.put_u64_le(sequence + offset);
                     out.put_u64_le(index.0 + offset);
                 }
-                if format == AnswerFormat::Runs {
+                if format == SessionResponseFormat::Runs {
                     out.put_u16_le(u16::try_from(length).expect("answers are bounded"));
                 }
             }
@@ -62,16 +66,16 @@ impl Sessions {
         None
     }
 
-    /// Decodes the output of [`Sessions::encode_beginning`]: no sessions yet, and the number that follows. No memory
+    /// Decodes the output of [`SessionTable::encode_header`]: no sessions yet, and the number that follows. No memory
     /// is reserved for encoded lengths, as the bytes may come from another member.
-    pub(crate) fn decode_beginning(from: &mut Bytes) -> Result<(Self, usize), DecodeError> {
+    pub(crate) fn decode_header(from: &mut Bytes) -> Result<(Self, usize), LogDecodeError> {
         let limit = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);
         if !(1..=SESSIONS_MAX).contains(&limit) {
-            return Err(DecodeError::Field("limit of sessions"));
+            return Err(LogDecodeError::Field("limit of sessions"));
         }
         let count = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);
         if count > limit {
-            return Err(DecodeError::Field("number of sessions"));
+            return Err(LogDecodeError::Field("number of sessions"));
         }
         Ok((Self::with_limit(limit), count))
     }
@@ -80,75 +84,75 @@ impl Sessions {
     pub(crate) fn decode_next(
         &mut self,
         from: &mut Bytes,
-        format: AnswerFormat,
+        format: SessionResponseFormat,
         at: LogIndex,
         operations: OperationIndex,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<(), LogDecodeError> {
         let id: Arc<str> = get_text(from)?.into();
-        let session = Session::decode(from, format, operations)?;
+        let session = ClientSession::decode(from, format, operations)?;
         let used = self
             .by_use
             .last_key_value()
             .map_or(LogIndex(0), |(&last, _)| last);
         if !(used + 1..=at).contains(&session.last_use) {
-            return Err(DecodeError::Field("last use of a session"));
+            return Err(LogDecodeError::Field("last use of a session"));
         }
         if id.is_empty() || id.len() > CLIENT_ID_BYTES_MAX {
-            return Err(DecodeError::Field("client ID"));
+            return Err(LogDecodeError::Field("client ID"));
         }
         if self.contains(&id) {
-            return Err(DecodeError::Field("second session of a client"));
+            return Err(LogDecodeError::Field("second session of a client"));
         }
         self.bytes += session.bytes(&id);
         self.by_use.insert(session.last_use, Arc::clone(&id));
         self.by_id.insert(id, session);
         // Other versions may remember more.
-        while self.forget_answers(at).is_some() {}
+        while self.forget_responses(at).is_some() {}
         Ok(())
     }
 }
 
-impl Session {
+impl ClientSession {
     fn decode(
         from: &mut Bytes,
-        format: AnswerFormat,
+        format: SessionResponseFormat,
         operations: OperationIndex,
-    ) -> Result<Self, DecodeError> {
+    ) -> Result<Self, LogDecodeError> {
         let last_use = get_u64(from)?;
         let remembers_from = get_u64(from)?;
         let count = usize::from(get_u16(from)?);
-        if count > ANSWERS_PER_SESSION_MAX {
-            return Err(DecodeError::Field("number of answers"));
+        if count > RESPONSES_PER_SESSION_MAX {
+            return Err(LogDecodeError::Field("number of answers"));
         }
         let mut lowest = Some(remembers_from);
-        let mut answers: Vec<(u64, OperationIndex)> = Vec::with_capacity(count);
-        while answers.len() < count {
+        let mut responses: Vec<(u64, OperationIndex)> = Vec::with_capacity(count);
+        while responses.len() < count {
             let sequence = get_u64(from)?;
             let index = OperationIndex(get_u64(from)?);
-            let length = if format == AnswerFormat::Runs {
+            let length = if format == SessionResponseFormat::Runs {
                 get_u16(from)?
             } else {
                 1
             };
             let more = u64::from(length.saturating_sub(1));
             let continues =
-                lowest == Some(sequence) && answers.last().is_some_and(|&(_, last)| last + 1 == index);
-            let is_valid = (1..=count - answers.len()).contains(&length.into())
+                lowest == Some(sequence) && responses.last().is_some_and(|&(_, last)| last + 1 == index);
+            let is_valid = (1..=count - responses.len()).contains(&length.into())
                 && lowest.is_some_and(|lowest| lowest <= sequence)
                 && sequence.checked_add(more).is_some()
                 && index > OperationIndex(0)
                 && index.saturating_add(more) <= operations
-                && !(continues && format == AnswerFormat::Runs);
+                && !(continues && format == SessionResponseFormat::Runs);
             if !is_valid {
-                return Err(DecodeError::Field("answer of a session"));
+                return Err(LogDecodeError::Field("answer of a session"));
             }
             lowest = (sequence + more).checked_add(1);
-            answers.extend((0..=more).map(|offset| (sequence + offset, index + offset)));
+            responses.extend((0..=more).map(|offset| (sequence + offset, index + offset)));
         }
-        let answers: Answers = answers.into_iter().collect();
+        let responses: SessionResponses = responses.into_iter().collect();
         Ok(Self {
             last_use: LogIndex(last_use),
-            answers: Arc::new(answers),
+            responses: Arc::new(responses),
             remembers_from,
         })
     }
@@ -161,15 +165,15 @@ mod tests {
 
     const LAST: OperationIndex = OperationIndex(2_000);
 
-    fn decoded(bytes: Vec<u8>, format: AnswerFormat) -> Result<Sessions, DecodeError> {
-        let mut sessions = Sessions::default();
+    fn decoded(bytes: Vec<u8>, format: SessionResponseFormat) -> Result<SessionTable, LogDecodeError> {
+        let mut sessions = SessionTable::default();
         sessions.decode_next(&mut bytes.into(), format, LogIndex(LAST.0), LAST)?;
         Ok(sessions)
     }
 
     #[test]
     fn run_takes_as_much_as_a_single_answer() {
-        let mut sessions = Sessions::default();
+        let mut sessions = SessionTable::default();
         for sequence in 1..=1_000 {
             let stamp = SessionStamp {
                 client_id: "c".into(),
@@ -180,7 +184,10 @@ mod tests {
             let index = sequence + u64::from(sequence > 600);
             sessions.append(&stamp, LogIndex(index), OperationIndex(index));
         }
-        for (format, expected) in [(AnswerFormat::Single, 1_000 * 16), (AnswerFormat::Runs, 2 * 18)] {
+        for (format, expected) in [
+            (SessionResponseFormat::Single, 1_000 * 16),
+            (SessionResponseFormat::Runs, 2 * 18),
+        ] {
             let mut bytes = Vec::new();
             sessions.encode_after(LogIndex(0), format, usize::MAX, &mut bytes);
             assert_eq!(bytes.len(), 21 + expected);
@@ -215,8 +222,12 @@ mod tests {
                 bytes.put_u64_le(index);
                 bytes.put_u16_le(length);
             }
-            let expected = (!is_valid).then_some(DecodeError::Field("answer of a session"));
-            assert_eq!(decoded(bytes, AnswerFormat::Runs).err(), expected, "{case}");
+            let expected = (!is_valid).then_some(LogDecodeError::Field("answer of a session"));
+            assert_eq!(
+                decoded(bytes, SessionResponseFormat::Runs).err(),
+                expected,
+                "{case}"
+            );
         }
     }
 }

@@ -1,30 +1,30 @@
 //! The limit on the memory of all sessions.
 //!
-//! Every member keeps the same sessions, because that follows from the log. They need not remember the same answers:
-//! a member that has forgotten an answer refuses the repeated operation, so it can never be appended twice. So each
-//! member applies this limit for itself, and may run next to a version without it.
+//! Every member keeps the same sessions, because that follows from the log. They need not remember the same responses: a member that has
+//! forgotten a response rejects the repeated operation, so it can never be appended twice. So each member applies this limit for itself,
+//! and may run next to a version without it.
 //!
-//! In detail, let a member have forgotten more than the log demands. It then knows exactly the answers from its
+//! In detail, let a member have forgotten more than the log demands. It then knows exactly the responses from its
 //! `remembers_from` on, and this holds after every further entry. So a sequence that is new to it was never appended.
 
 use std::sync::Arc;
 
 use raftlog_raft::ids::LogIndex;
 
-use super::{ANSWERS_PER_SESSION_MAX, Session, Sessions};
+use super::{ClientSession, RESPONSES_PER_SESSION_MAX, SessionTable};
 
 /// Limit on the approximate memory of all sessions, in bytes for each session that may be kept.
 pub(super) const BYTES_PER_SESSION: usize = 1_024;
-/// A session keeps the answers to this many of its highest sequences in any case: clients repeat their last requests.
-const ANSWERS_KEPT: usize = 16;
-/// A session keeps all its answers if they take at most this many bytes. [`ANSWERS_KEPT`] scattered answers may take as much, so forgetting
-/// would gain nothing.
-const ANSWER_BYTES_KEPT: usize = 400;
+/// A session keeps the responses to this many of its highest sequences in any case: clients repeat their last requests.
+const RESPONSES_KEPT: usize = 16;
+/// A session keeps all its responses if they take at most this many bytes. [`RESPONSES_KEPT`] scattered responses may take as much, so
+/// forgetting would gain nothing.
+const RESPONSE_BYTES_KEPT: usize = 400;
 
-const _: () = assert!(ANSWERS_KEPT < ANSWERS_PER_SESSION_MAX);
+const _: () = assert!(RESPONSES_KEPT < RESPONSES_PER_SESSION_MAX);
 
-impl Sessions {
-    /// Limit on [`Sessions::bytes`]. Only sessions that uncommitted entries have used may exceed it.
+impl SessionTable {
+    /// Limit on [`SessionTable::bytes`]. Only sessions that uncommitted entries have used may exceed it.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
@@ -34,19 +34,19 @@ impl Sessions {
         self.bytes_max = bytes_max;
     }
 
-    /// If the sessions take too much memory, forgets answers of the least recently used session that has many, and
-    /// returns its ID. Call it until it returns `None`.
+    /// If the sessions take too much memory, forgets responses of the least recently used session that has many, and returns its ID. Call
+    /// it until it returns `None`.
     ///
     /// `committed` is the commit index. No later change of these sessions can be undone any more.
-    pub(crate) fn forget_answers(&mut self, committed: LogIndex) -> Option<Arc<str>> {
+    pub(crate) fn forget_responses(&mut self, committed: LogIndex) -> Option<Arc<str>> {
         while self.bytes > self.bytes_max {
-            let mut later = self.by_use.range(self.short_through + 1..);
+            let mut later = self.by_use.range(self.trimmed_through + 1..);
             let (&used, id) = later.next().filter(|&(&used, _)| used <= committed)?;
-            self.short_through = used;
+            self.trimmed_through = used;
             let session = self.by_id.get_mut(id).expect("every used session exists");
-            let before = session.answers.bytes();
-            if before > ANSWER_BYTES_KEPT && session.keep_highest(ANSWERS_KEPT) {
-                self.bytes = self.bytes + session.answers.bytes() - before;
+            let before = session.responses.bytes();
+            if before > RESPONSE_BYTES_KEPT && session.keep_highest(RESPONSES_KEPT) {
+                self.bytes = self.bytes + session.responses.bytes() - before;
                 return Some(Arc::clone(id));
             }
         }
@@ -54,16 +54,16 @@ impl Sessions {
     }
 }
 
-impl Session {
-    /// Forgets all but the answers to the `kept` highest sequences. Returns false if there are no others.
+impl ClientSession {
+    /// Forgets all but the responses to the `kept` highest sequences. Returns false if there are no others.
     fn keep_highest(&mut self, kept: usize) -> bool {
-        let excess = self.answers.len().saturating_sub(kept);
-        let mut answers = self.answers.iter().skip(excess.saturating_sub(1));
-        let Some((highest_forgotten, _)) = answers.next().filter(|_| excess > 0) else {
+        let excess = self.responses.len().saturating_sub(kept);
+        let mut responses = self.responses.iter().skip(excess.saturating_sub(1));
+        let Some((highest_forgotten, _)) = responses.next().filter(|_| excess > 0) else {
             return false;
         };
-        let answers = Arc::new(answers.collect());
-        self.answers = answers;
+        let responses = Arc::new(responses.collect());
+        self.responses = responses;
         // A higher sequence is kept, so this is no overflow.
         self.remembers_from = highest_forgotten + 1;
         true
@@ -78,10 +78,10 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::consensus::Log;
-    use crate::entry::{CLIENT_ID_BYTES_MAX, Entry, Operation, Payload, SessionStamp};
+    use crate::consensus::ReplicaLog;
+    use crate::entry::{CLIENT_ID_BYTES_MAX, LogEntry, Payload, PlainOperation, SessionStamp};
     use crate::replicated_state::ReplicatedState;
-    use crate::session::{SESSIONS_MAX, Verdict};
+    use crate::session::{SESSIONS_MAX, SequenceStatus};
 
     fn stamp(client_id: &str, sequence: u64) -> SessionStamp {
         SessionStamp {
@@ -92,21 +92,21 @@ mod tests {
     }
 
     fn operation(stamp: SessionStamp) -> Payload {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: "op".into(),
             session: Some(stamp),
         })
     }
 
-    fn log_that_keeps(sessions: usize) -> Log {
+    fn log_that_keeps(sessions: usize) -> ReplicaLog {
         let replicated_state = ReplicatedState {
-            sessions: Sessions::with_limit(sessions),
+            sessions: SessionTable::with_limit(sessions),
             ..ReplicatedState::default()
         };
-        Log::new(replicated_state, 1 << 20)
+        ReplicaLog::new(replicated_state, 1 << 20)
     }
 
-    fn append(log: &mut Log, stamp: SessionStamp) -> Entry {
+    fn append(log: &mut ReplicaLog, stamp: SessionStamp) -> LogEntry {
         let at = log.last().index + 1;
         let entry = log.replicated_state().next_entry(at, Term(1), operation(stamp));
         log.push(entry.clone());
@@ -117,14 +117,14 @@ mod tests {
     #[test]
     fn sessions_take_at_most_the_limit() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
-        let mut sessions = Sessions::with_limit(100);
+        let mut sessions = SessionTable::with_limit(100);
         let mut at = LogIndex(0);
         for client in 0..300 {
             let id = format!("{client:0>CLIENT_ID_BYTES_MAX$}");
             for _ in 0..200 {
                 at += 1;
                 sessions.append(&stamp(&id, random.random()), at, OperationIndex(random.random()));
-                while sessions.forget_answers(at).is_some() {}
+                while sessions.forget_responses(at).is_some() {}
                 assert!(
                     sessions.bytes() <= sessions.bytes_max(),
                     "{} bytes",
@@ -138,10 +138,10 @@ mod tests {
             "the number of sessions depends on the log alone"
         );
         assert_eq!(sessions.bytes(), sessions.counted_bytes());
-        assert_eq!(Sessions::default().bytes_max(), SESSIONS_MAX * 1_024);
+        assert_eq!(SessionTable::default().bytes_max(), SESSIONS_MAX * 1_024);
     }
 
-    /// The answers of a streamed session are a run, which takes a few bytes: there is nothing to gain.
+    /// The responses of a streamed session are a run, which takes a few bytes: there is nothing to gain.
     #[test]
     fn sessions_with_runs_forget_nothing() {
         let mut log = log_that_keeps(4);
@@ -151,10 +151,10 @@ mod tests {
             }
         }
         log.commit_to(log.last().index);
-        assert!(log.state().session_answers_forgotten() > 0);
+        assert!(log.state().session_responses_forgotten() > 0);
         assert_eq!(
-            log.state().verdict(&stamp("streamed", 0)),
-            Verdict::Duplicate(OperationIndex(1))
+            log.state().sequence_status(&stamp("streamed", 0)),
+            SequenceStatus::Duplicate(OperationIndex(1))
         );
     }
 
@@ -167,17 +167,24 @@ mod tests {
                 append(&mut log, stamp(client, sequence * 2));
             }
         }
-        assert_eq!(log.state().session_answers_forgotten(), 0, "nothing is committed");
+        assert_eq!(
+            log.state().session_responses_forgotten(),
+            0,
+            "nothing is committed"
+        );
         log.commit_to(log.last().index);
-        let verdict = |client, sequence| log.state().verdict(&stamp(client, sequence));
-        assert_eq!(log.state().session_answers_forgotten(), 2, "a and c");
-        assert_eq!(verdict("a", 0), Verdict::Forgotten);
-        assert_eq!(verdict("a", 983 * 2), Verdict::Forgotten);
-        assert_eq!(verdict("a", 984 * 2), Verdict::Duplicate(OperationIndex(985)));
-        assert_eq!(verdict("a", 1_000 * 2), Verdict::New);
-        assert_eq!(verdict("b", 0), Verdict::Duplicate(OperationIndex(1_001)));
-        assert_eq!(verdict("c", 0), Verdict::Forgotten);
-        assert_eq!(verdict("d", 0), Verdict::Duplicate(OperationIndex(2_011)));
+        let verdict = |client, sequence| log.state().sequence_status(&stamp(client, sequence));
+        assert_eq!(log.state().session_responses_forgotten(), 2, "a and c");
+        assert_eq!(verdict("a", 0), SequenceStatus::Forgotten);
+        assert_eq!(verdict("a", 983 * 2), SequenceStatus::Forgotten);
+        assert_eq!(
+            verdict("a", 984 * 2),
+            SequenceStatus::Duplicate(OperationIndex(985))
+        );
+        assert_eq!(verdict("a", 1_000 * 2), SequenceStatus::New);
+        assert_eq!(verdict("b", 0), SequenceStatus::Duplicate(OperationIndex(1_001)));
+        assert_eq!(verdict("c", 0), SequenceStatus::Forgotten);
+        assert_eq!(verdict("d", 0), SequenceStatus::Duplicate(OperationIndex(2_011)));
     }
 
     /// The first member forgets, the second has a version that does not, and the third restores snapshots of the first.
@@ -190,7 +197,7 @@ mod tests {
         for seed in 0..8 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut members = [log_that_keeps(4), log_that_keeps(4), log_that_keeps(4)];
-            members[1].state_mut().remember_all_answers();
+            members[1].state_mut().remember_all_responses();
             // The sequences of the clients, with the operation index of each.
             let mut appended = std::collections::BTreeMap::new();
             let mut highest = [0_u64; 4];
@@ -201,8 +208,8 @@ mod tests {
                 let stamp = stamp(&format!("c{client}"), sequence);
                 let leader = random.random_range(0..3_usize);
                 let known = appended.get(&(client, sequence)).copied();
-                match members[leader].state().verdict(&stamp) {
-                    Verdict::New => {
+                match members[leader].state().sequence_status(&stamp) {
+                    SequenceStatus::New => {
                         assert_eq!(known, None, "seed {seed}: member {leader} appends again");
                         appended_late += u64::from(sequence + 20 < highest[client]);
                         highest[client] = highest[client].max(sequence);
@@ -212,12 +219,12 @@ mod tests {
                             log.append(entry.clone()).unwrap();
                         }
                     }
-                    Verdict::Duplicate(index) => {
+                    SequenceStatus::Duplicate(index) => {
                         assert_eq!(known, Some(index), "seed {seed}");
                         duplicates += 1;
                     }
-                    Verdict::Forgotten => forgotten += 1,
-                    Verdict::Expired => unreachable!("the clients choose their IDs"),
+                    SequenceStatus::Forgotten => forgotten += 1,
+                    SequenceStatus::Expired => unreachable!("the clients choose their IDs"),
                 }
                 let last = members[0].last().index;
                 if random.random_ratio(1, 50) {
@@ -225,7 +232,7 @@ mod tests {
                         log.commit_to(LogIndex(random.random_range(log.committed().0..=last.0)));
                     }
                 }
-                let committed = members.iter().map(Log::committed).max().unwrap();
+                let committed = members.iter().map(ReplicaLog::committed).max().unwrap();
                 if random.random_ratio(1, 200) && committed < last {
                     let from = LogIndex(random.random_range(committed.0 + 1..=last.0));
                     let operations = members[0].operation_index_at(from - 1);
@@ -237,10 +244,10 @@ mod tests {
                 if random.random_ratio(1, 2_000) && members[0].committed() == members[0].last().index {
                     members[2] = restored(&members[0]);
                 }
-                let ids = |log: &Log| log.replicated_state().sessions.by_use.clone();
+                let ids = |log: &ReplicaLog| log.replicated_state().sessions.by_use.clone();
                 assert!(members.iter().all(|log| ids(log) == ids(&members[0])));
             }
-            assert!(members[0].state().session_answers_forgotten() > 0);
+            assert!(members[0].state().session_responses_forgotten() > 0);
         }
         assert!(
             forgotten > 100 && duplicates > 100 && appended_late > 100,
@@ -248,7 +255,7 @@ mod tests {
         );
     }
 
-    fn restored(log: &Log) -> Log {
+    fn restored(log: &ReplicaLog) -> ReplicaLog {
         let position = LogPosition {
             index: log.last().index,
             term: Term(1),
@@ -256,6 +263,6 @@ mod tests {
         let mut snapshot = Vec::new();
         log.replicated_state().encode(&mut snapshot);
         let replicated_state = ReplicatedState::decode(snapshot.into(), position.index).unwrap();
-        Log::after_snapshot(position, replicated_state, 1 << 20)
+        ReplicaLog::after_snapshot(position, replicated_state, 1 << 20)
     }
 }

@@ -1,37 +1,37 @@
 //! Client sessions for exactly-once appends (Raft thesis 6.3): the operation index of each (client, sequence).
 //!
 //! Sessions are part of the replicated state and depend on the log alone, so that every member decides alike. Every
-//! change can be undone, for truncated entries. Only the answers of idle sessions may differ: a member forgets them when
+//! change can be undone, for truncated entries. Only the responses of idle sessions may differ: a member forgets them when
 //! the sessions take too much memory, see `session/memory.rs`.
 //!
-//! An *answer* is the operation index of one sequence. A session remembers few answers. In addition to the replicated state, each member
+//! A *response* is the operation index of one sequence. A session remembers few responses. In addition to the replicated state, each member
 //! records the outcome of the sequences below them, as far as its log reaches: see
-//! [`LogState::verdict`](crate::log_state::LogState::verdict).
+//! [`ReplicaLogState::sequence_status`](crate::log_state::ReplicaLogState::sequence_status).
 
-mod answers;
 mod by_id;
 mod encoding;
 mod memory;
 mod older;
 pub mod owner;
+mod responses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::entry::SessionStamp;
-use answers::Answers;
-pub(crate) use encoding::AnswerFormat;
-pub(crate) use older::OlderAnswers;
+pub(crate) use encoding::SessionResponseFormat;
+pub(crate) use older::OlderSessionResponses;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use responses::SessionResponses;
 
 use by_id::SessionsById;
 
 /// Limit on the responses that one session remembers.
-pub const ANSWERS_PER_SESSION_MAX: usize = 1_024;
+pub const RESPONSES_PER_SESSION_MAX: usize = 1_024;
 /// Limit on sessions; the least recently used session is evicted first, in log order.
 pub const SESSIONS_MAX: usize = 100_000;
 
-/// Approximate memory of a session apart from its answers and the characters of its ID: its slot in both maps, and the
+/// Approximate memory of a session apart from its responses and the characters of its ID: its slot in both maps, and the
 /// allocator's overhead.
 const SESSION_BYTES: usize = 256;
 
@@ -51,7 +51,7 @@ pub fn opened_in(client_id: &str) -> Option<Term> {
 
 /// The result of looking up an operation before it is appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceStatus {
     /// The operation is new: append it.
     New,
     /// A duplicate: the session has appended an operation under this sequence, at that operation index.
@@ -65,8 +65,8 @@ pub enum Verdict {
 
 /// All sessions of a cluster.
 #[derive(Debug, Clone)]
-pub struct Sessions {
-    /// At most `limit` sessions. Every member evicts the same session at the same entry, so all give the same verdicts.
+pub struct SessionTable {
+    /// At most `limit` sessions. Every member evicts the same session at the same entry, so all decide alike about a sequence.
     by_id: SessionsById,
     /// The same sessions by the log index of their last use. An entry uses at most one session, so that index is unique, and it is at
     /// most the index of the last entry that was applied.
@@ -75,22 +75,22 @@ pub struct Sessions {
     /// The approximate memory of all sessions, so 0 exactly if there is none.
     bytes: usize,
     bytes_max: usize,
-    /// The sessions last used up to here have few answers left, see [`Sessions::forget_answers`].
-    short_through: LogIndex,
+    /// The sessions last used up to here have few responses left, see [`SessionTable::forget_responses`].
+    trimmed_through: LogIndex,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Session {
+struct ClientSession {
     last_use: LogIndex,
-    /// Shared with equal sessions, see [`Sessions::share_answers`].
-    answers: Arc<Answers>,
-    /// Sequences below this sequence are forgotten. All others that have no answer were never appended.
+    /// Shared with equal sessions, see [`SessionTable::share_responses`].
+    responses: Arc<SessionResponses>,
+    /// Sequences below this sequence are forgotten. All others that have no response were never appended.
     remembers_from: u64,
 }
 
 /// The undo record of one change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Undo {
+pub struct SessionUndo {
     client_id: Arc<str>,
     /// The session's `last_use` and `remembers_from` before the change; `None` if the session was new.
     before: Option<(LogIndex, u64)>,
@@ -98,30 +98,30 @@ pub struct Undo {
     remembers_from: u64,
     /// Sequences below this sequence are acknowledged by the change.
     unacknowledged_from: u64,
-    /// The sequence whose answer the change has added, if any.
+    /// The sequence whose response the change has added, if any.
     inserted: Option<u64>,
-    /// The answers that the change has made the session forget. They may include the answer for `inserted`.
+    /// The responses that the change has made the session forget. They may include the response for `inserted`.
     dropped: Vec<(u64, OperationIndex)>,
     /// The least recently used session, if it had to make space for this new session.
-    evicted: Option<(Arc<str>, Session)>,
+    evicted: Option<(Arc<str>, ClientSession)>,
 }
 
 /// The fields that only account for memory are not compared.
-impl PartialEq for Sessions {
+impl PartialEq for SessionTable {
     fn eq(&self, other: &Self) -> bool {
         (self.limit, &self.by_use, &self.by_id) == (other.limit, &other.by_use, &other.by_id)
     }
 }
 
-impl Eq for Sessions {}
+impl Eq for SessionTable {}
 
-impl Default for Sessions {
+impl Default for SessionTable {
     fn default() -> Self {
         Self::with_limit(SESSIONS_MAX)
     }
 }
 
-impl Sessions {
+impl SessionTable {
     /// No sessions, with that limit.
     pub fn with_limit(limit: usize) -> Self {
         assert!(limit > 0, "at least one session is kept");
@@ -131,7 +131,7 @@ impl Sessions {
             limit,
             bytes: 0,
             bytes_max: limit.saturating_mul(memory::BYTES_PER_SESSION),
-            short_through: LogIndex(0),
+            trimmed_through: LogIndex(0),
         }
     }
 
@@ -181,39 +181,39 @@ impl Sessions {
         self.len() == 0
     }
 
-    /// The lowest sequence for which a session has an answer. Lower sequences need not be forgotten: they may never have been appended.
+    /// The lowest sequence for which a session has a response. Lower sequences need not be forgotten: they may never have been appended.
     pub(crate) fn lowest_sequence(&self, client_id: &str) -> Option<u64> {
-        self.by_id.get(client_id)?.answers.first()
+        self.by_id.get(client_id)?.responses.first()
     }
 
     /// Whether to append an operation with that stamp.
-    pub fn verdict(&self, stamp: &SessionStamp) -> Verdict {
+    pub fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
         let Some(session) = self.by_id.get(&stamp.client_id) else {
             return if stamp.client_id.starts_with(OPENED_PREFIX) {
-                Verdict::Expired
+                SequenceStatus::Expired
             } else if acknowledges_own_sequence(stamp) {
-                Verdict::Forgotten
+                SequenceStatus::Forgotten
             } else {
-                Verdict::New
+                SequenceStatus::New
             };
         };
-        if let Some(index) = session.answers.get(stamp.sequence) {
-            return Verdict::Duplicate(index);
+        if let Some(index) = session.responses.get(stamp.sequence) {
+            return SequenceStatus::Duplicate(index);
         }
         if session.has_forgotten(stamp.sequence) || acknowledges_own_sequence(stamp) {
-            return Verdict::Forgotten;
+            return SequenceStatus::Forgotten;
         }
-        Verdict::New
+        SequenceStatus::New
     }
 
     /// Applies an entry that opens a session.
-    pub fn open(&mut self, client_id: Arc<str>, at: LogIndex) -> Undo {
+    pub fn open(&mut self, client_id: Arc<str>, at: LogIndex) -> SessionUndo {
         self.record(client_id, at, None, 0)
     }
 
-    /// Applies the entry at log index `at` with that stamp. `index` is the first operation of the entry, and becomes the answer for the
+    /// Applies the entry at log index `at` with that stamp. `index` is the first operation of the entry, and becomes the response for the
     /// sequence.
-    pub fn append(&mut self, stamp: &SessionStamp, at: LogIndex, index: OperationIndex) -> Undo {
+    pub fn append(&mut self, stamp: &SessionStamp, at: LogIndex, index: OperationIndex) -> SessionUndo {
         self.record(
             Arc::clone(&stamp.client_id),
             at,
@@ -226,10 +226,10 @@ impl Sessions {
         &mut self,
         client_id: Arc<str>,
         at: LogIndex,
-        answer: Option<(u64, OperationIndex)>,
+        response: Option<(u64, OperationIndex)>,
         acknowledged_through: u64,
-    ) -> Undo {
-        let mut undo = Undo {
+    ) -> SessionUndo {
+        let mut undo = SessionUndo {
             client_id,
             before: None,
             remembers_from: 0,
@@ -256,11 +256,12 @@ impl Sessions {
                 undo.evicted = self.evict_oldest();
             }
             self.by_use.insert(at, Arc::clone(&undo.client_id));
-            self.by_id.insert(Arc::clone(&undo.client_id), Session::default())
+            self.by_id
+                .insert(Arc::clone(&undo.client_id), ClientSession::default())
         };
         session.last_use = at;
-        if let Some((sequence, index)) = answer
-            && Arc::make_mut(&mut session.answers).insert(sequence, index)
+        if let Some((sequence, index)) = response
+            && Arc::make_mut(&mut session.responses).insert(sequence, index)
         {
             undo.inserted = Some(sequence);
         }
@@ -270,34 +271,34 @@ impl Sessions {
         undo
     }
 
-    /// Shares the answers of a session with `later`, if that is the state of a longer log which has not used the session
-    /// since. So a member that keeps two states has one copy of the answers of finished clients.
-    pub(crate) fn share_answers(&mut self, client_id: &str, later: &Self) {
+    /// Shares the responses of a session with `later`, if that is the state of a longer log which has not used the session
+    /// since. So a member that keeps two states has one copy of the responses of finished clients.
+    pub(crate) fn share_responses(&mut self, client_id: &str, later: &Self) {
         if let Some(same) = later.by_id.get(client_id)
             && let Some(session) = self.by_id.get_mut(client_id)
             && session.last_use == same.last_use
         {
-            self.bytes -= session.answers.bytes();
-            session.answers = Arc::clone(&same.answers);
+            self.bytes -= session.responses.bytes();
+            session.responses = Arc::clone(&same.responses);
             session.remembers_from = same.remembers_from;
-            self.bytes += session.answers.bytes();
+            self.bytes += session.responses.bytes();
         }
     }
 
-    /// Whether the answers of all sessions are shared.
+    /// Whether the responses of all sessions are shared.
     #[cfg(test)]
-    pub(crate) fn shares_answers(&self, other: &Self) -> bool {
+    pub(crate) fn shares_responses(&self, other: &Self) -> bool {
         let mut pairs = self.by_id.iter().zip(other.by_id.iter());
-        pairs.all(|((_, session), (_, same))| Arc::ptr_eq(&session.answers, &same.answers))
+        pairs.all(|((_, session), (_, same))| Arc::ptr_eq(&session.responses, &same.responses))
     }
 
-    /// [`Sessions::bytes`], counted again.
+    /// [`SessionTable::bytes`], counted again.
     #[cfg(test)]
     pub(crate) fn counted_bytes(&self) -> usize {
         self.by_id.iter().map(|(id, session)| session.bytes(id)).sum()
     }
 
-    fn evict_oldest(&mut self) -> Option<(Arc<str>, Session)> {
+    fn evict_oldest(&mut self) -> Option<(Arc<str>, ClientSession)> {
         let (_, id) = self.by_use.pop_first()?;
         let session = self.by_id.remove(&id)?;
         self.bytes -= session.bytes(&id);
@@ -305,7 +306,7 @@ impl Sessions {
     }
 
     /// Undoes the latest change that has not been undone.
-    pub fn revert(&mut self, undo: Undo) {
+    pub fn revert(&mut self, undo: SessionUndo) {
         let session = self
             .by_id
             .get_mut(&undo.client_id)
@@ -317,57 +318,57 @@ impl Sessions {
                 self.by_id.remove(&undo.client_id);
             }
             Some((last_use, remembers_from)) => {
-                let answers = Arc::make_mut(&mut session.answers);
+                let responses = Arc::make_mut(&mut session.responses);
                 if let Some(sequence) = undo.inserted {
-                    answers.remove(sequence);
+                    responses.remove(sequence);
                 }
                 for (sequence, index) in undo.dropped {
                     if Some(sequence) != undo.inserted {
-                        answers.insert(sequence, index);
+                        responses.insert(sequence, index);
                     }
                 }
                 session.last_use = last_use;
                 session.remembers_from = remembers_from;
                 self.bytes += session.bytes(&undo.client_id);
-                self.short_through = self.short_through.min(last_use.saturating_sub(1));
+                self.trimmed_through = self.trimmed_through.min(last_use.saturating_sub(1));
                 self.by_use.insert(last_use, undo.client_id);
             }
         }
         if let Some((id, session)) = undo.evicted {
             self.bytes += session.bytes(&id);
-            self.short_through = self.short_through.min(session.last_use.saturating_sub(1));
+            self.trimmed_through = self.trimmed_through.min(session.last_use.saturating_sub(1));
             self.by_use.insert(session.last_use, Arc::clone(&id));
             self.by_id.insert(id, session);
         }
     }
 }
 
-impl Undo {
+impl SessionUndo {
     /// Whether the change evicted another session.
     pub(crate) fn has_evicted(&self) -> bool {
         self.evicted.is_some()
     }
 }
 
-impl Session {
+impl ClientSession {
     /// Approximate memory of the session with that ID, in bytes.
     fn bytes(&self, id: &str) -> usize {
-        SESSION_BYTES + id.len() + self.answers.bytes()
+        SESSION_BYTES + id.len() + self.responses.bytes()
     }
 
     fn has_forgotten(&self, sequence: u64) -> bool {
         sequence < self.remembers_from
     }
 
-    /// Drops the answers below `unacknowledged_from`, and the lowest answers beyond the limit.
+    /// Drops the responses below `unacknowledged_from`, and the lowest responses beyond the limit.
     fn forget(&mut self, unacknowledged_from: u64, dropped: &mut Vec<(u64, OperationIndex)>) {
         self.remembers_from = self.remembers_from.max(unacknowledged_from);
-        while let Some(lowest) = self.answers.first() {
-            if lowest >= self.remembers_from && self.answers.len() <= ANSWERS_PER_SESSION_MAX {
+        while let Some(lowest) = self.responses.first() {
+            if lowest >= self.remembers_from && self.responses.len() <= RESPONSES_PER_SESSION_MAX {
                 break;
             }
             self.remembers_from = self.remembers_from.max(lowest.saturating_add(1));
-            Arc::make_mut(&mut self.answers).take_below(self.remembers_from, dropped);
+            Arc::make_mut(&mut self.responses).take_below(self.remembers_from, dropped);
         }
     }
 }
@@ -391,24 +392,24 @@ mod tests {
 
     #[test]
     fn duplicate_sequence_returns_the_same_index() {
-        let mut sessions = Sessions::default();
-        assert_eq!(sessions.verdict(&stamp("a", 7, 0)), Verdict::New);
+        let mut sessions = SessionTable::default();
+        assert_eq!(sessions.sequence_status(&stamp("a", 7, 0)), SequenceStatus::New);
         sessions.append(&stamp("a", 7, 0), LogIndex(10), OperationIndex(3));
         assert_eq!(
-            sessions.verdict(&stamp("a", 7, 0)),
-            Verdict::Duplicate(OperationIndex(3))
+            sessions.sequence_status(&stamp("a", 7, 0)),
+            SequenceStatus::Duplicate(OperationIndex(3))
         );
         assert_eq!(
-            sessions.verdict(&stamp("a", 5, 0)),
-            Verdict::New,
+            sessions.sequence_status(&stamp("a", 5, 0)),
+            SequenceStatus::New,
             "gaps and any first sequence are allowed"
         );
-        assert_eq!(sessions.verdict(&stamp("b", 7, 0)), Verdict::New);
+        assert_eq!(sessions.sequence_status(&stamp("b", 7, 0)), SequenceStatus::New);
     }
 
     #[test]
     fn acknowledged_responses_are_forgotten() {
-        let mut sessions = Sessions::default();
+        let mut sessions = SessionTable::default();
         for sequence in 1..=5 {
             sessions.append(
                 &stamp("a", sequence, 0),
@@ -417,23 +418,29 @@ mod tests {
             );
         }
         sessions.append(&stamp("a", 6, 4), LogIndex(6), OperationIndex(6));
-        assert_eq!(sessions.verdict(&stamp("a", 4, 0)), Verdict::Forgotten);
         assert_eq!(
-            sessions.verdict(&stamp("a", 5, 0)),
-            Verdict::Duplicate(OperationIndex(5))
+            sessions.sequence_status(&stamp("a", 4, 0)),
+            SequenceStatus::Forgotten
         );
         assert_eq!(
-            sessions.verdict(&stamp("a", 8, 8)),
-            Verdict::Forgotten,
+            sessions.sequence_status(&stamp("a", 5, 0)),
+            SequenceStatus::Duplicate(OperationIndex(5))
+        );
+        assert_eq!(
+            sessions.sequence_status(&stamp("a", 8, 8)),
+            SequenceStatus::Forgotten,
             "it would not be remembered"
         );
-        assert_eq!(sessions.verdict(&stamp("new", 8, 8)), Verdict::Forgotten);
+        assert_eq!(
+            sessions.sequence_status(&stamp("new", 8, 8)),
+            SequenceStatus::Forgotten
+        );
     }
 
     #[test]
     fn session_remembers_its_highest_sequences() {
-        let mut sessions = Sessions::default();
-        let most = ANSWERS_PER_SESSION_MAX as u64;
+        let mut sessions = SessionTable::default();
+        let most = RESPONSES_PER_SESSION_MAX as u64;
         for sequence in 10..10 + most {
             sessions.append(
                 &stamp("a", sequence, 0),
@@ -442,14 +449,14 @@ mod tests {
             );
         }
         assert_eq!(
-            sessions.verdict(&stamp("a", 9, 0)),
-            Verdict::New,
+            sessions.sequence_status(&stamp("a", 9, 0)),
+            SequenceStatus::New,
             "no sequence was dropped yet"
         );
         sessions.append(&stamp("a", 9, 0), LogIndex(10 + most), OperationIndex(10 + most));
         assert_eq!(
-            sessions.verdict(&stamp("a", 9, 0)),
-            Verdict::Forgotten,
+            sessions.sequence_status(&stamp("a", 9, 0)),
+            SequenceStatus::Forgotten,
             "the table is full of higher sequences"
         );
         sessions.append(
@@ -457,55 +464,61 @@ mod tests {
             LogIndex(11 + most),
             OperationIndex(11 + most),
         );
-        assert_eq!(sessions.verdict(&stamp("a", 10, 0)), Verdict::Forgotten);
         assert_eq!(
-            sessions.verdict(&stamp("a", 11, 0)),
-            Verdict::Duplicate(OperationIndex(11))
+            sessions.sequence_status(&stamp("a", 10, 0)),
+            SequenceStatus::Forgotten
+        );
+        assert_eq!(
+            sessions.sequence_status(&stamp("a", 11, 0)),
+            SequenceStatus::Duplicate(OperationIndex(11))
         );
     }
 
     #[test]
     fn sequence_zero_is_valid() {
-        let mut sessions = Sessions::default();
+        let mut sessions = SessionTable::default();
         sessions.append(&stamp("a", 0, 0), LogIndex(1), OperationIndex(1));
         assert_eq!(
-            sessions.verdict(&stamp("a", 0, 0)),
-            Verdict::Duplicate(OperationIndex(1))
+            sessions.sequence_status(&stamp("a", 0, 0)),
+            SequenceStatus::Duplicate(OperationIndex(1))
         );
         sessions.append(&stamp("a", 1, 0), LogIndex(2), OperationIndex(2));
         assert_eq!(
-            sessions.verdict(&stamp("a", 0, 0)),
-            Verdict::Duplicate(OperationIndex(1)),
+            sessions.sequence_status(&stamp("a", 0, 0)),
+            SequenceStatus::Duplicate(OperationIndex(1)),
             "0 acknowledges nothing"
         );
     }
 
     #[test]
     fn least_recently_used_session_is_evicted() {
-        let mut sessions = Sessions::with_limit(2);
+        let mut sessions = SessionTable::with_limit(2);
         let opened: Arc<str> = opened_id(Term(3), LogIndex(1)).into();
         sessions.open(Arc::clone(&opened), LogIndex(1));
         sessions.append(&stamp("b", 1, 0), LogIndex(2), OperationIndex(1));
         sessions.append(&stamp(&opened, 1, 0), LogIndex(3), OperationIndex(2));
         sessions.append(&stamp("c", 1, 0), LogIndex(4), OperationIndex(3));
         assert_eq!(
-            sessions.verdict(&stamp("b", 1, 0)),
-            Verdict::New,
+            sessions.sequence_status(&stamp("b", 1, 0)),
+            SequenceStatus::New,
             "a client-chosen ID is new again after its eviction"
         );
         assert_eq!(
-            sessions.verdict(&stamp(&opened, 1, 0)),
-            Verdict::Duplicate(OperationIndex(2))
+            sessions.sequence_status(&stamp(&opened, 1, 0)),
+            SequenceStatus::Duplicate(OperationIndex(2))
         );
         sessions.append(&stamp("d", 1, 0), LogIndex(5), OperationIndex(4));
-        assert_eq!(sessions.verdict(&stamp(&opened, 1, 0)), Verdict::Expired);
+        assert_eq!(
+            sessions.sequence_status(&stamp(&opened, 1, 0)),
+            SequenceStatus::Expired
+        );
     }
 
     #[test]
     fn unknown_opened_id_is_expired() {
         assert_eq!(
-            Sessions::default().verdict(&stamp("~1.1", 1, 0)),
-            Verdict::Expired
+            SessionTable::default().sequence_status(&stamp("~1.1", 1, 0)),
+            SequenceStatus::Expired
         );
     }
 }

@@ -1,7 +1,7 @@
 //! A member's own records of the sequences that sessions have forgotten.
 //!
 //! Many requests of a session may be in progress at the same time, through several nodes. So a sequence may arrive after
-//! more than [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) higher sequences were appended. These records
+//! more than [`RESPONSES_PER_SESSION_MAX`](super::RESPONSES_PER_SESSION_MAX) higher sequences were appended. These records
 //! tell whether it was appended too. If it was not, the leader appends it: every member then forgets it at once, by the
 //! same rule as any other, so that members without records still agree.
 //!
@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::LogIndex;
 
-use super::answers::Answers;
-use super::{SESSION_BYTES, Undo, Verdict};
+use super::responses::SessionResponses;
+use super::{SESSION_BYTES, SequenceStatus, SessionUndo};
 use crate::entry::SessionStamp;
 
 /// Limit on the approximate memory of all records, in bytes: enough for millions of operations.
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
-pub(crate) struct OlderAnswers {
+pub(crate) struct OlderSessionResponses {
     by_id: BTreeMap<Arc<str>, SessionHistory>,
     bytes: usize,
     bytes_max: usize,
@@ -30,18 +30,18 @@ pub(crate) struct OlderAnswers {
 #[derive(Debug)]
 struct SessionHistory {
     last_use: LogIndex,
-    /// Of the forgotten sequences from this sequence on, exactly those in `answers` were appended.
+    /// Of the forgotten sequences from this sequence on, exactly those in `responses` were appended.
     complete_from: u64,
-    answers: Answers,
+    responses: SessionResponses,
 }
 
-impl Default for OlderAnswers {
+impl Default for OlderSessionResponses {
     fn default() -> Self {
         Self::with_limit(BYTES_MAX)
     }
 }
 
-impl OlderAnswers {
+impl OlderSessionResponses {
     /// No records, with that limit.
     pub(crate) fn with_limit(bytes_max: usize) -> Self {
         Self {
@@ -57,25 +57,25 @@ impl OlderAnswers {
     }
 
     /// Whether to append an operation whose session has forgotten its sequence.
-    pub(crate) fn verdict(&self, stamp: &SessionStamp) -> Verdict {
+    pub(crate) fn sequence_status(&self, stamp: &SessionStamp) -> SequenceStatus {
         match self.by_id.get(&stamp.client_id) {
             Some(older) if stamp.sequence >= older.complete_from => {
-                let index = older.answers.get(stamp.sequence);
-                index.map_or(Verdict::New, Verdict::Duplicate)
+                let index = older.responses.get(stamp.sequence);
+                index.map_or(SequenceStatus::New, SequenceStatus::Duplicate)
             }
-            _ => Verdict::Forgotten,
+            _ => SequenceStatus::Forgotten,
         }
     }
 
-    /// Takes the change of a session by the entry at log index `at`.
-    pub(crate) fn applied(&mut self, at: LogIndex, change: &Undo) {
+    /// Records the change of a session by the entry at log index `at`.
+    pub(crate) fn applied(&mut self, at: LogIndex, change: &SessionUndo) {
         if let Some((evicted, _)) = &change.evicted {
             self.remove(evicted);
         }
         let forgotten_before = change.before.map_or(0, |(_, remembers_from)| remembers_from);
         let acknowledged = change.unacknowledged_from;
         if change.remembers_from <= acknowledged {
-            // The client needs none of the forgotten answers.
+            // The client needs none of the forgotten responses.
             self.remove(&change.client_id);
             return;
         }
@@ -86,36 +86,36 @@ impl OlderAnswers {
             let older = SessionHistory {
                 last_use: at,
                 complete_from: forgotten_before,
-                answers: Answers::default(),
+                responses: SessionResponses::default(),
             };
             self.bytes += older.bytes(&change.client_id);
             self.by_id.insert(Arc::clone(&change.client_id), older);
         }
         if let Some(older) = self.by_id.get_mut(&change.client_id) {
-            self.bytes -= older.answers.bytes();
+            self.bytes -= older.responses.bytes();
             older.last_use = at;
             older.complete_from = older.complete_from.max(acknowledged);
-            older.answers.drop_below(older.complete_from);
+            older.responses.drop_below(older.complete_from);
             for &(sequence, index) in &change.dropped {
                 if sequence >= older.complete_from {
-                    older.answers.insert(sequence, index);
+                    older.responses.insert(sequence, index);
                 }
             }
-            self.bytes += older.answers.bytes();
+            self.bytes += older.responses.bytes();
         }
         self.free_space();
     }
 
-    /// Takes back the latest change that has not been taken back.
-    pub(crate) fn reverted(&mut self, change: &Undo) {
+    /// Undoes the latest change that has not been undone.
+    pub(crate) fn reverted(&mut self, change: &SessionUndo) {
         if change.before.is_none() {
             self.remove(&change.client_id);
         } else if let Some(older) = self.by_id.get_mut(&change.client_id) {
-            self.bytes -= older.answers.bytes();
+            self.bytes -= older.responses.bytes();
             for &(sequence, _) in &change.dropped {
-                older.answers.remove(sequence);
+                older.responses.remove(sequence);
             }
-            self.bytes += older.answers.bytes();
+            self.bytes += older.responses.bytes();
         }
     }
 
@@ -139,9 +139,9 @@ impl OlderAnswers {
             let middle = uses.len() / 2;
             if middle == 0 {
                 for older in self.by_id.values_mut() {
-                    older.complete_from = older.answers.drop_half().unwrap_or(u64::MAX);
+                    older.complete_from = older.responses.drop_half().unwrap_or(u64::MAX);
                 }
-                self.by_id.retain(|_, older| older.answers.len() > 0);
+                self.by_id.retain(|_, older| older.responses.len() > 0);
             } else {
                 let kept_from = *uses.select_nth_unstable(middle).1;
                 self.by_id.retain(|_, older| older.last_use >= kept_from);
@@ -154,7 +154,7 @@ impl OlderAnswers {
 impl SessionHistory {
     /// Approximate memory of the record for the session with that ID, in bytes.
     fn bytes(&self, id: &str) -> usize {
-        SESSION_BYTES + id.len() + self.answers.bytes()
+        SESSION_BYTES + id.len() + self.responses.bytes()
     }
 }
 
@@ -166,8 +166,8 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::consensus::Log;
-    use crate::entry::{Operation, Payload};
+    use crate::consensus::ReplicaLog;
+    use crate::entry::{Payload, PlainOperation};
     use crate::replicated_state::ReplicatedState;
 
     fn stamp(client: u64, sequence: u64, acknowledged_through: u64) -> SessionStamp {
@@ -179,8 +179,8 @@ mod tests {
     }
 
     /// Appends an operation, and returns the index of its entry.
-    fn append(log: &mut Log, stamp: SessionStamp) -> LogIndex {
-        let operation = Operation {
+    fn append(log: &mut ReplicaLog, stamp: SessionStamp) -> LogIndex {
+        let operation = PlainOperation {
             data: "op".into(),
             session: Some(stamp),
         };
@@ -193,20 +193,24 @@ mod tests {
     }
 
     /// The operation index of every sequence that was appended, by client.
-    type Appended = BTreeMap<(u64, u64), (LogIndex, OperationIndex)>;
+    type AppendedSequences = BTreeMap<(u64, u64), (LogIndex, OperationIndex)>;
 
     /// Clients submit sequences in any order, each many times, while the end of the log is truncated now and then.
-    fn run(seed: u64, log: &mut Log, mut check: impl FnMut(Verdict, Option<OperationIndex>)) -> Appended {
+    fn run(
+        seed: u64,
+        log: &mut ReplicaLog,
+        mut check: impl FnMut(SequenceStatus, Option<OperationIndex>),
+    ) -> AppendedSequences {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let mut appended = Appended::new();
+        let mut appended = AppendedSequences::new();
         for _ in 0..20_000 {
             let client = random.random_range(0..2);
             let sequence = random.random_range(0..3_000);
             let stamp = stamp(client, sequence, 0);
             let known = appended.get(&(client, sequence)).map(|&(_, index)| index);
-            let verdict = log.state().verdict(&stamp);
+            let verdict = log.state().sequence_status(&stamp);
             check(verdict, known);
-            if verdict == Verdict::New {
+            if verdict == SequenceStatus::New {
                 let at = append(log, stamp);
                 let index = log.replicated_state().operation_index;
                 appended.insert((client, sequence), (at, index));
@@ -228,11 +232,11 @@ mod tests {
     #[test]
     fn late_sequences_are_appended_exactly_once() {
         for seed in 0..4 {
-            let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+            let mut log = ReplicaLog::new(ReplicatedState::default(), 1 << 20);
             let appended = run(seed, &mut log, |verdict, known| {
                 assert_eq!(
                     verdict,
-                    known.map_or(Verdict::New, Verdict::Duplicate),
+                    known.map_or(SequenceStatus::New, SequenceStatus::Duplicate),
                     "seed {seed}"
                 );
             });
@@ -240,32 +244,35 @@ mod tests {
         }
     }
 
-    /// A member that has not seen the whole log, or lacks memory, knows less, and then neither appends nor answers.
+    /// A member that has not seen the whole log, or lacks memory, knows less, and then neither appends nor responds with an index.
     #[test]
     fn sequences_without_a_record_stay_forgotten() {
-        let mut log = Log::new(ReplicatedState::default(), 1 << 20);
-        log.state_mut().limit_older_answers(2_000);
+        let mut log = ReplicaLog::new(ReplicatedState::default(), 1 << 20);
+        log.state_mut().limit_older_responses(2_000);
         let mut forgotten = 0;
         let mut answered = 0;
         let appended = run(1, &mut log, |verdict, known| match verdict {
-            Verdict::Forgotten => forgotten += 1,
+            SequenceStatus::Forgotten => forgotten += 1,
             verdict => {
                 answered += 1;
-                assert_eq!(verdict, known.map_or(Verdict::New, Verdict::Duplicate));
+                assert_eq!(
+                    verdict,
+                    known.map_or(SequenceStatus::New, SequenceStatus::Duplicate)
+                );
             }
         });
         assert!(forgotten > 1_000 && answered > 1_000, "{forgotten} {answered}");
-        assert!(log.state().older_answers_bytes() <= 2_000);
+        assert!(log.state().older_responses_bytes() <= 2_000);
 
         let position = LogPosition {
             index: log.last().index,
             term: Term(1),
         };
-        let restored = Log::after_snapshot(position, log.replicated_state().clone(), 0);
+        let restored = ReplicaLog::after_snapshot(position, log.replicated_state().clone(), 0);
         for (&(client, sequence), &(_, index)) in &appended {
-            let verdict = restored.state().verdict(&stamp(client, sequence, 0));
+            let verdict = restored.state().sequence_status(&stamp(client, sequence, 0));
             assert!(
-                [Verdict::Forgotten, Verdict::Duplicate(index)].contains(&verdict),
+                [SequenceStatus::Forgotten, SequenceStatus::Duplicate(index)].contains(&verdict),
                 "{verdict:?}"
             );
         }
@@ -273,53 +280,63 @@ mod tests {
 
     #[test]
     fn acknowledged_sequences_stay_forgotten() {
-        let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+        let mut log = ReplicaLog::new(ReplicatedState::default(), 1 << 20);
         for sequence in (1..=4_000).filter(|sequence| sequence % 2 == 0) {
             append(&mut log, stamp(0, sequence, 0));
         }
-        let verdict = |log: &Log, sequence| log.state().verdict(&stamp(0, sequence, 0));
+        let verdict = |log: &ReplicaLog, sequence| log.state().sequence_status(&stamp(0, sequence, 0));
         assert_eq!(
             [100, 101, 901].map(|at| verdict(&log, at)),
-            [Verdict::Duplicate(OperationIndex(50)), Verdict::New, Verdict::New]
+            [
+                SequenceStatus::Duplicate(OperationIndex(50)),
+                SequenceStatus::New,
+                SequenceStatus::New
+            ]
         );
         // Clients look for their last sequence with operations that acknowledge themselves.
-        assert_eq!(log.state().verdict(&stamp(0, 100, 100)), Verdict::Forgotten);
+        assert_eq!(
+            log.state().sequence_status(&stamp(0, 100, 100)),
+            SequenceStatus::Forgotten
+        );
         append(&mut log, stamp(0, 4_001, 900));
         assert_eq!(
             [100, 101, 900, 901, 902].map(|at| verdict(&log, at)),
             [
-                Verdict::Forgotten,
-                Verdict::Forgotten,
-                Verdict::Forgotten,
-                Verdict::New,
-                Verdict::Duplicate(OperationIndex(451))
+                SequenceStatus::Forgotten,
+                SequenceStatus::Forgotten,
+                SequenceStatus::Forgotten,
+                SequenceStatus::New,
+                SequenceStatus::Duplicate(OperationIndex(451))
             ]
         );
         append(&mut log, stamp(0, 4_002, 4_001));
-        assert_eq!(verdict(&log, 901), Verdict::Forgotten);
-        assert_eq!(log.state().older_answers_bytes(), 0);
+        assert_eq!(verdict(&log, 901), SequenceStatus::Forgotten);
+        assert_eq!(log.state().older_responses_bytes(), 0);
     }
 
     /// A client ID of the client's own choice is new again after the eviction of its session.
     #[test]
     fn evicted_session_leaves_no_record() {
         let replicated_state = ReplicatedState {
-            sessions: crate::session::Sessions::with_limit(1),
+            sessions: crate::session::SessionTable::with_limit(1),
             ..ReplicatedState::default()
         };
-        let mut log = Log::new(replicated_state, 1 << 20);
+        let mut log = ReplicaLog::new(replicated_state, 1 << 20);
         for sequence in 0..2_000 {
             append(&mut log, stamp(0, sequence, 0));
         }
         assert_eq!(
-            log.state().verdict(&stamp(0, 5, 0)),
-            Verdict::Duplicate(OperationIndex(6))
+            log.state().sequence_status(&stamp(0, 5, 0)),
+            SequenceStatus::Duplicate(OperationIndex(6))
         );
         append(&mut log, stamp(1, 0, 0));
         assert_eq!(
-            (log.state().sessions_evicted(), log.state().older_answers_bytes()),
+            (
+                log.state().sessions_evicted(),
+                log.state().older_responses_bytes()
+            ),
             (1, 0)
         );
-        assert_eq!(log.state().verdict(&stamp(0, 5, 0)), Verdict::New);
+        assert_eq!(log.state().sequence_status(&stamp(0, 5, 0)), SequenceStatus::New);
     }
 }

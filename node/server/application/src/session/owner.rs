@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{OPENED_PREFIX, Sessions};
+use super::{OPENED_PREFIX, SessionTable};
 use crate::entry::CLIENT_ID_BYTES_MAX;
 
 /// Stands between name and owner. Clients must not use it in a name.
@@ -49,13 +49,17 @@ fn prefix(name: &str) -> String {
 
 /// The session belongs to another client.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Foreign;
+pub(crate) struct ForeignSessionError;
 
-impl Sessions {
+impl SessionTable {
     /// The ID for an entry that `owner` appends to the session `name`; `None` if the session stays without an owner.
-    pub(crate) fn owned_id(&self, name: &str, owner: Option<&str>) -> Result<Option<Arc<str>>, Foreign> {
+    pub(crate) fn owned_id(
+        &self,
+        name: &str,
+        owner: Option<&str>,
+    ) -> Result<Option<Arc<str>>, ForeignSessionError> {
         match (self.find_owned(name), owner) {
-            (Some(id), Some(_)) if split(id).1 != owner => Err(Foreign),
+            (Some(id), Some(_)) if split(id).1 != owner => Err(ForeignSessionError),
             (Some(id), _) => Ok(Some(Arc::clone(id))),
             (None, Some(owner)) if !owner.is_empty() && self.can_be_claimed(name) => {
                 Ok(Some((prefix(name) + owner).into()))
@@ -71,23 +75,23 @@ impl Sessions {
     fn find_owned(&self, name: &str) -> Option<&Arc<str>> {
         // Saves the allocation of the prefix for most sessions.
         if name.len() <= NAME_BYTES_MAX {
-            self.by_id.extending(name).next()?;
+            self.by_id.ids_with_prefix(name).next()?;
         }
         let prefix = prefix(name);
         // The prefix may overlap the separator of a longer name.
         let is_owner = |rest: &str| !rest.contains('\0');
         self.by_id
-            .extending(&prefix)
+            .ids_with_prefix(&prefix)
             .find(|id| id.strip_prefix(&prefix).is_some_and(is_owner))
     }
 
-    /// Answers from the time without an owner stay under the bare name, and are evicted first. An opened session must
-    /// not outlive any of its answers, so it gets an owner only with its first operation.
+    /// Responses from the time without an owner stay under the bare name, and are evicted first. An opened session must not outlive any of
+    /// its responses, so it gets an owner only with its first operation.
     fn can_be_claimed(&self, name: &str) -> bool {
         !name.starts_with(OPENED_PREFIX)
             || self
                 .by_id
                 .get(name)
-                .is_some_and(|session| session.answers.len() == 0 && session.remembers_from == 0)
+                .is_some_and(|session| session.responses.len() == 0 && session.remembers_from == 0)
     }
 }

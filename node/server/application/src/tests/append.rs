@@ -4,41 +4,48 @@ use bytes::Bytes;
 use raftlog_time::UnixMicros;
 
 use super::*;
-use crate::attributes::{Envelope, Submitter};
-use crate::entry::Operations;
-use crate::keys::{Digest, KeyStamp};
-use crate::proposal::{Condition, Found};
+use crate::attributes::{OperationEnvelope, SubmitterIdentity};
+use crate::entry::SubmissionOperations;
+use crate::keys::{IdempotencyKeyStamp, KeyDigest};
+use crate::proposal::{AppendCondition, SubjectLookupResponse};
 
 /// A submission with an operation for each subject.
 pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> Proposal {
-    let operation = |subject: &&str| (Envelope::new(subject, []).unwrap(), Bytes::from_static(b"data"));
-    let condition = |&(subject, since): &(&str, u64)| Condition {
+    let operation = |subject: &&str| {
+        (
+            OperationEnvelope::new(subject, []).unwrap(),
+            Bytes::from_static(b"data"),
+        )
+    };
+    let condition = |&(subject, since): &(&str, u64)| AppendCondition {
         subject: subject.to_owned(),
         unchanged_since: OperationIndex(since),
     };
     Proposal {
         id,
-        operations: Some(Operations::new(&subjects.iter().map(operation).collect::<Vec<_>>()).unwrap()),
+        operations: Some(
+            SubmissionOperations::new(&subjects.iter().map(operation).collect::<Vec<_>>()).unwrap(),
+        ),
         conditions: conditions.iter().map(condition).collect(),
         session: None,
         key: None,
         untraced_content: None,
-        submitter: Submitter::new("cn:shop".into()).unwrap(),
+        submitter: SubmitterIdentity::new("cn:shop".into()).unwrap(),
     }
 }
 
 pub(super) fn with_key(append: Proposal, key: u64, content: u64) -> Proposal {
     Proposal {
-        key: Some(KeyStamp {
-            key: Digest([key, 0]),
-            content: Digest([content, 0]),
+        key: Some(IdempotencyKeyStamp {
+            key: KeyDigest([key, 0]),
+            content: KeyDigest([content, 0]),
         }),
         ..append
     }
 }
 
-fn failed(subject: &str, index: u64) -> Refusal {
-    Refusal::ConditionFailed {
+fn failed(subject: &str, index: u64) -> ProposalRejection {
+    ProposalRejection::ConditionFailed {
         subject: subject.to_owned(),
         index: OperationIndex(index),
     }
@@ -58,21 +65,21 @@ impl Cluster {
         let now = self.now;
         self.raft(n).submit(
             now,
-            Request {
+            ProposalBatch {
                 needs_attributes: true,
-                ..Request::of(request)
+                ..ProposalBatch::of(request)
             },
         );
         self.flush(n);
         self.deliver();
     }
 
-    /// Answers the only lookup.
-    fn find(&mut self, n: u64, found: Option<(u64, u64, u64)>) {
+    /// Responds to the only lookup.
+    fn respond_to_lookup(&mut self, n: u64, found: Option<(u64, u64, u64)>) {
         let [id] = std::mem::take(&mut self.asked.lookups)[..] else {
             panic!("one lookup waits")
         };
-        let found = found.map(|(last, first, through)| Found {
+        let found = found.map(|(last, first, through)| SubjectLookupResponse {
             last_indexes: vec![OperationIndex(last)],
             first_index: OperationIndex(first),
             searched_through: OperationIndex(through),
@@ -83,9 +90,9 @@ impl Cluster {
         self.deliver();
     }
 
-    pub(super) fn outcome(&self, request: RequestId) -> Option<Result<u64, Refusal>> {
-        let answer = self.answers.get(&request)?.clone();
-        Some(answer.map(|committed| committed.operation_index.0))
+    pub(super) fn outcome(&self, request: RequestId) -> Option<Result<u64, ProposalRejection>> {
+        let response = self.answers.get(&request)?.clone();
+        Some(response.map(|committed| committed.operation_index.0))
     }
 }
 
@@ -106,7 +113,7 @@ fn conditions_see_earlier_submissions_of_the_same_request() {
     assert_eq!(outcomes, [Ok(1), Err(failed("a", 3)), Ok(4), Ok(6)]);
     assert!(matches!(
         cluster.outcome(5),
-        Some(Err(Refusal::InvalidOperation(_)))
+        Some(Err(ProposalRejection::InvalidOperation(_)))
     ));
     let log = cluster.members[&leader].log();
     let entries = (1..=6).map(|operation| log.log_index_of(OperationIndex(operation)).unwrap().0);
@@ -116,7 +123,7 @@ fn conditions_see_earlier_submissions_of_the_same_request() {
     for entry in &cluster.disks[&leader].entries {
         let mut bytes = Vec::new();
         entry.encode(&mut bytes);
-        assert_eq!(Entry::decode(bytes.into()).as_ref(), Ok(entry));
+        assert_eq!(LogEntry::decode(bytes.into()).as_ref(), Ok(entry));
     }
 }
 
@@ -140,7 +147,7 @@ fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
     for request in [2, 3] {
         assert!(matches!(
             cluster.outcome(request),
-            Some(Err(Refusal::NotAppended(_)))
+            Some(Err(ProposalRejection::NotAppended(_)))
         ));
     }
     assert!(
@@ -194,8 +201,8 @@ fn duplicates_are_found_before_conditions_are_checked() {
     );
     let outcomes = [3, 4, 5, 6].map(|request| cluster.outcome(request).unwrap());
     let reused = [
-        Refusal::SequenceReused(OperationIndex(1)),
-        Refusal::KeyReused(OperationIndex(3)),
+        ProposalRejection::SequenceReused(OperationIndex(1)),
+        ProposalRejection::KeyReused(OperationIndex(3)),
     ]
     .map(Err);
     assert_eq!(outcomes, [Ok(1), reused[0].clone(), Ok(3), reused[1].clone()]);
@@ -207,7 +214,7 @@ fn duplicates_are_found_before_conditions_are_checked() {
 
 #[test]
 fn replicator_decides_conditions_below_the_floor() {
-    let too_old = Refusal::ConditionTooOld {
+    let too_old = ProposalRejection::ConditionTooOld {
         first_index: OperationIndex(3),
     };
     // The last operation of the subject, and the range that was searched.
@@ -230,9 +237,9 @@ fn replicator_decides_conditions_below_the_floor() {
             (None, None),
             "a request is decided in order"
         );
-        // The answer is stale: the floor is above its end.
-        cluster.find(leader, Some((0, 1, 1)));
-        cluster.find(leader, Some(found));
+        // The response is stale: the floor is above its end.
+        cluster.respond_to_lookup(leader, Some((0, 1, 1)));
+        cluster.respond_to_lookup(leader, Some(found));
         let second = if expected.is_ok() {
             Err(failed("x", 7))
         } else {
@@ -248,8 +255,11 @@ fn replicator_decides_conditions_below_the_floor() {
         leader,
         vec![submission(10, &["x"], &[("x", 1)]), submission(11, &["y"], &[])],
     );
-    cluster.find(leader, None);
-    assert!(matches!(cluster.outcome(10), Some(Err(Refusal::NotAppended(_)))));
+    cluster.respond_to_lookup(leader, None);
+    assert!(matches!(
+        cluster.outcome(10),
+        Some(Err(ProposalRejection::NotAppended(_)))
+    ));
     assert_eq!(cluster.outcome(11), Some(Ok(7)));
 }
 
@@ -271,7 +281,7 @@ fn append_needs_level_3() {
     cluster.append(leader, vec![submission(1, &["a"], &[])]);
     assert_eq!(
         cluster.outcome(1),
-        Some(Err(Refusal::FeatureUnavailable(
+        Some(Err(ProposalRejection::FeatureUnavailable(
             FeatureLevel::ATTRIBUTES,
             raftlog_raft::feature::Holdback::NoReplicator(1)
         )))

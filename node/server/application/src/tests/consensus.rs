@@ -1,4 +1,4 @@
-//! The duties that consensus leaves to its application. The scenarios of consensus rely on a toy for them.
+//! The duties that consensus leaves to its application. The scenarios of consensus rely on a toy application for them.
 
 use raftlog_raft::log::Entry as _;
 use raftlog_raft::membership::change::Change;
@@ -12,9 +12,12 @@ fn leader_without_a_quorum_gives_up_its_proposals() {
     cluster.cut_off.extend(cluster.followers(leader));
     cluster.submit(leader, 1);
     cluster.run(3 * SECOND);
-    assert_eq!(cluster.answers[&1], Err(Refusal::LeadershipLost));
+    assert_eq!(cluster.answers[&1], Err(ProposalRejection::LeadershipLost));
     cluster.submit(leader, 2);
-    assert_eq!(cluster.answers[&2], Err(Refusal::NotLeader { leader: None }));
+    assert_eq!(
+        cluster.answers[&2],
+        Err(ProposalRejection::NotLeader { leader: None })
+    );
 }
 
 #[test]
@@ -23,7 +26,10 @@ fn leader_refuses_proposals_after_a_suspension_before_any_timer_has_run() {
     let leader = cluster.elect();
     cluster.now = cluster.now + 10 * SECOND;
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(Refusal::NotLeader { leader: None }));
+    assert_eq!(
+        cluster.answers[&1],
+        Err(ProposalRejection::NotLeader { leader: None })
+    );
 }
 
 #[test]
@@ -37,7 +43,10 @@ fn leader_refuses_proposals_while_it_hands_over() {
         .raft(leader)
         .transfer_leadership(now, 7, Some(listed(target).node));
     cluster.submit(leader, 1);
-    assert!(matches!(cluster.answers[&1], Err(Refusal::NotAppended(_))));
+    assert!(matches!(
+        cluster.answers[&1],
+        Err(ProposalRejection::NotAppended(_))
+    ));
     cluster.run(2 * SECOND);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);
@@ -82,9 +91,9 @@ fn follower_takes_over_the_state_in_a_snapshot() {
 
 #[test]
 fn entry_with_other_data_or_another_index_is_not_intact_and_not_appended() {
-    let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
+    let mut log = ReplicaLog::new(ReplicatedState::new(configuration(3)), 1 << 20);
     let payload = |data: &'static str| {
-        Payload::Operation(Operation {
+        Payload::Operation(PlainOperation {
             data: data.into(),
             session: None,
         })
@@ -93,15 +102,15 @@ fn entry_with_other_data_or_another_index_is_not_intact_and_not_appended() {
         .replicated_state()
         .next_entry(LogIndex(1), Term(1), payload("op"));
     for damaged in [
-        Entry {
+        LogEntry {
             payload: payload("oq"),
             ..entry.clone()
         },
-        Entry {
+        LogEntry {
             running_hash: 1,
             ..entry.clone()
         },
-        Entry {
+        LogEntry {
             operation_index: OperationIndex(9),
             ..entry.clone()
         },

@@ -99,7 +99,7 @@ fn leader_executes_only_after_a_commit_and_not_during_a_transfer() {
             == 1
     );
     // The new leader commits nothing yet.
-    cluster.lost = |message| matches!(message.body, Body::AppendEntriesResponse(_));
+    cluster.lost = |message| matches!(message.body, ReplicaMessageBody::AppendEntriesResponse(_));
     let target = cluster.followers(leader)[0];
     let now = cluster.now;
     let node = NodeNumber::try_from(target).unwrap();

@@ -53,7 +53,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
 fn level_is_rewound_with_its_entry() {
     let mut cluster = Cluster::of_versions(3, &[1, 2, 3]);
     cluster.lost = |message| match &message.body {
-        Body::AppendEntries(append) => append
+        ReplicaMessageBody::AppendEntries(append) => append
             .entries
             .iter()
             .any(|entry| matches!(entry.payload, Payload::FeatureLevel(_))),
@@ -68,7 +68,7 @@ fn level_is_rewound_with_its_entry() {
     );
     cluster.submit(old, 2);
     assert!(
-        matches!(cluster.answers[&2], Err(Refusal::NotAppended(_))),
+        matches!(cluster.answers[&2], Err(ProposalRejection::NotAppended(_))),
         "the older version could not read an entry of the new level"
     );
     // The other members continue with the older version.
@@ -98,8 +98,8 @@ proptest! {
     #[test]
     fn rules_change_after_the_entry_that_raises_the_level(before in 0..10u64, behind in 0..10u64, cut in 1..21u64) {
         let payloads = |at: u64| if at == before + 1 { Payload::FeatureLevel(REHEARSED) } else { Payload::Noop };
-        let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
-        let extend = |log: &mut Log| {
+        let mut log = ReplicaLog::new(ReplicatedState::new(configuration(3)), 1 << 20);
+        let extend = |log: &mut ReplicaLog| {
             for at in (log.last().index + 1).through(LogIndex(before + 1 + behind)) {
                 log.push(log.replicated_state().next_entry(at, Term(1), payloads(at.0)));
             }
@@ -115,7 +115,7 @@ proptest! {
         log.replicated_state().encode(&mut bytes);
         let restored = ReplicatedState::decode(bytes.into(), LogIndex(left)).unwrap();
         prop_assert_eq!(&restored, log.replicated_state());
-        let mut over = Log::after_snapshot(log.last(), restored, 1 << 20);
+        let mut over = ReplicaLog::after_snapshot(log.last(), restored, 1 << 20);
         for log in [&mut log, &mut over] {
             extend(log);
             prop_assert_eq!(log.replicated_state(), &whole);
@@ -125,7 +125,7 @@ proptest! {
 
 #[test]
 fn level_never_decreases() {
-    let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
+    let mut log = ReplicaLog::new(ReplicatedState::new(configuration(3)), 1 << 20);
     for (to, good) in [
         (FeatureLevel::new(2).unwrap(), false),
         (REHEARSED, true),

@@ -22,18 +22,21 @@ use raftlog_raft::{Config, RoleName};
 use raftlog_time::MonotonicTime;
 use rand_chacha::ChaCha8Rng;
 
-use crate::Replica;
-use crate::consensus::{Body, Effect, Log, Message};
-use crate::entry::{Entry, Operation, Payload, SessionStamp};
-use crate::proposal::{ClientEffect, Committed, LookupId, Proposal, Refusal, Request, StreamId};
+use crate::RaftReplica;
+use crate::consensus::{ReplicaEffect, ReplicaLog, ReplicaMessage, ReplicaMessageBody};
+use crate::entry::{LogEntry, Payload, PlainOperation, SessionStamp};
+use crate::proposal::{
+    CommittedProposal, Proposal, ProposalBatch, ProposalEffect, ProposalRejection, ProposalStreamId,
+    SubjectLookupId,
+};
 use crate::replicated_state::ReplicatedState;
 use cluster::{Cluster, SECOND, configuration, id, listed};
 
-/// The questions that members have for their replicators. A cluster has no replicators, so the test answers them.
+/// The requests of members to their replicators. A test cluster has no replicators, so the test responds to them.
 #[derive(Default)]
-struct Asked {
+struct PendingReplicatorRequests {
     /// Lookups of subjects.
-    lookups: Vec<LookupId>,
+    lookups: Vec<SubjectLookupId>,
     /// The proposals that wait for a hash, with the operation that they repeat.
     hashes: Vec<(RequestId, u64)>,
 }
@@ -41,19 +44,19 @@ struct Asked {
 fn new_replica(
     config: Config,
     hard_state: HardState,
-    log: Log,
+    log: ReplicaLog,
     random: ChaCha8Rng,
     now: MonotonicTime,
-) -> Replica {
-    Replica::new(config, hard_state, log, random, now)
+) -> RaftReplica {
+    RaftReplica::new(config, hard_state, log, random, now)
 }
 
-fn carry_out(cluster: &mut Cluster, n: u64, effect: ClientEffect) {
+fn execute_effect(cluster: &mut Cluster, n: u64, effect: ProposalEffect) {
     match effect {
-        ClientEffect::Answer(id, result) => cluster.record_answer(id, result),
-        ClientEffect::LookUpSubjects { id, .. } => cluster.asked.lookups.push(id),
-        ClientEffect::HashFirstCopy { id, first } => cluster.asked.hashes.push((id, first.0)),
-        ClientEffect::ReadFirstCopy { id, at } => {
+        ProposalEffect::Respond(id, result) => cluster.record_answer(id, result),
+        ProposalEffect::LookUpSubjects { id, .. } => cluster.asked.lookups.push(id),
+        ProposalEffect::HashFirstCopy { id, first } => cluster.asked.hashes.push((id, first.0)),
+        ProposalEffect::ReadFirstCopy { id, at } => {
             let now = cluster.now;
             let entry = cluster.disks[&n].entry(at).cloned();
             cluster.raft(n).first_copy_read(now, id, entry.as_ref());
@@ -68,7 +71,7 @@ impl Cluster {
     }
 
     fn submit_as(&mut self, n: u64, request: RequestId, data: &'static str, session: Option<SessionStamp>) {
-        let operation = Operation {
+        let operation = PlainOperation {
             data: data.into(),
             session,
         };
@@ -79,9 +82,9 @@ impl Cluster {
     }
 }
 
-fn plain(id: RequestId, stream: Option<StreamId>, operation: Operation) -> Request {
-    Request {
+fn plain(id: RequestId, stream: Option<ProposalStreamId>, operation: PlainOperation) -> ProposalBatch {
+    ProposalBatch {
         stream,
-        ..Request::of([Proposal::plain(id, operation)])
+        ..ProposalBatch::of([Proposal::plain(id, operation)])
     }
 }

@@ -7,7 +7,7 @@ fn rejected_operation_ends_its_stream() {
     let mut cluster = Cluster::new(1);
     let leader = cluster.elect();
     let mut submit = |request, data: &'static str| {
-        let operation = Operation {
+        let operation = PlainOperation {
             data: data.into(),
             session: None,
         };
@@ -19,8 +19,11 @@ fn rejected_operation_ends_its_stream() {
         cluster.answers[&request].clone()
     };
     assert!(submit(1, "a").is_ok());
-    assert!(matches!(submit(2, ""), Err(Refusal::InvalidOperation(_))));
-    assert!(matches!(submit(3, "c"), Err(Refusal::NotAppended(_))));
+    assert!(matches!(
+        submit(2, ""),
+        Err(ProposalRejection::InvalidOperation(_))
+    ));
+    assert!(matches!(submit(3, "c"), Err(ProposalRejection::NotAppended(_))));
 }
 
 #[test]
@@ -31,7 +34,7 @@ fn uncommitted_bytes_are_bounded() {
     for request in 1..=20 {
         cluster.submit(leader, request);
     }
-    assert_eq!(cluster.answers[&20], Err(Refusal::Backpressure));
+    assert_eq!(cluster.answers[&20], Err(ProposalRejection::Backpressure));
     assert!(cluster.members[&leader].log().uncommitted_bytes() < 700);
 }
 
@@ -47,7 +50,7 @@ fn entries_that_wait_for_the_leaders_disk_are_bounded() {
         cluster.submit(leader, request);
     }
     assert!(cluster.answers[&1].is_ok());
-    assert_eq!(cluster.answers[&100], Err(Refusal::Backpressure));
+    assert_eq!(cluster.answers[&100], Err(ProposalRejection::Backpressure));
     assert!(cluster.members[&leader].log().recent_bytes() < 2_200);
     cluster.resume_disk(leader);
     cluster.submit(leader, 101);
@@ -61,7 +64,7 @@ fn leader_rejects_proposals_while_its_disk_is_full() {
     let now = cluster.now;
     cluster.raft(leader).set_disk_full(now, true);
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(Refusal::DiskFull));
+    assert_eq!(cluster.answers[&1], Err(ProposalRejection::DiskFull));
     cluster.raft(leader).set_disk_full(now, false);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);
@@ -74,7 +77,7 @@ fn leader_rejects_proposals_while_its_log_is_full() {
     let now = cluster.now;
     cluster.raft(leader).set_log_full(now, true);
     cluster.submit(leader, 1);
-    assert_eq!(cluster.answers[&1], Err(Refusal::LogFull));
+    assert_eq!(cluster.answers[&1], Err(ProposalRejection::LogFull));
     cluster.raft(leader).set_log_full(now, false);
     cluster.submit(leader, 2);
     assert_eq!(cluster.index_of(2), 1);

@@ -8,15 +8,15 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
     for (lease_reads, expected_for_newer) in [
         (
             false,
-            Refusal::NotAppended("its session was opened by a newer leader or in another cluster"),
+            ProposalRejection::NotAppended("its session was opened by a newer leader or in another cluster"),
         ),
-        (true, Refusal::SessionExpired),
+        (true, ProposalRejection::SessionExpired),
     ] {
         let mut cluster = Cluster::with(3, |config| config.lease_reads = lease_reads);
         let leader = cluster.elect();
         let term = cluster.members[&leader].term();
         for (request, opened, expected) in [
-            (1, term, Refusal::SessionExpired),
+            (1, term, ProposalRejection::SessionExpired),
             (2, term + 1, expected_for_newer),
         ] {
             let session = SessionStamp {
@@ -70,7 +70,7 @@ fn t6_3_late_sequence_is_appended_once_even_across_leaders() {
             );
             assert_eq!(
                 cluster.answers[&(request + 2)],
-                Err(Refusal::SequenceReused(OperationIndex(1_100)))
+                Err(ProposalRejection::SequenceReused(OperationIndex(1_100)))
             );
             cluster.cut_off.insert(leader);
             leader = cluster.elect();
@@ -107,7 +107,7 @@ fn sequence_of_another_operation_is_refused() {
         cluster.submit_as(leader, 5, "c", Some(stamp(2)));
         assert_eq!(
             cluster.answers[&3],
-            Err(Refusal::SequenceReused(OperationIndex(1)))
+            Err(ProposalRejection::SequenceReused(OperationIndex(1)))
         );
         assert_eq!((cluster.index_of(4), cluster.index_of(5)), (1, 3));
         // This only asks for the index, as the operation is never appended.
@@ -138,7 +138,7 @@ fn stream_ends_at_a_sequence_of_another_operation() {
             (2, 22, 3, "other"),
             (2, 23, 5, "e"),
         ] {
-            let operation = Operation {
+            let operation = PlainOperation {
                 data: data.into(),
                 session: Some(stamp(sequence)),
             };
@@ -152,9 +152,12 @@ fn stream_ends_at_a_sequence_of_another_operation() {
         );
         assert_eq!(
             cluster.answers[&22],
-            Err(Refusal::SequenceReused(OperationIndex(3)))
+            Err(ProposalRejection::SequenceReused(OperationIndex(3)))
         );
-        assert!(matches!(cluster.answers[&23], Err(Refusal::NotAppended(_))));
+        assert!(matches!(
+            cluster.answers[&23],
+            Err(ProposalRejection::NotAppended(_))
+        ));
     }
 }
 
@@ -165,7 +168,7 @@ fn proposals_of_a_closed_stream_are_answered() {
     cluster.submit_as(leader, 1, "a", Some(stamp(1)));
     let now = cluster.now;
     for (request, sequence) in [(11, 1), (12, 2)] {
-        let operation = Operation {
+        let operation = PlainOperation {
             data: "other".into(),
             session: Some(stamp(sequence)),
         };
@@ -176,9 +179,12 @@ fn proposals_of_a_closed_stream_are_answered() {
     cluster.flush(leader);
     assert_eq!(
         cluster.answers[&11],
-        Err(Refusal::SequenceReused(OperationIndex(1)))
+        Err(ProposalRejection::SequenceReused(OperationIndex(1)))
     );
-    assert!(matches!(cluster.answers[&12], Err(Refusal::NotAppended(_))));
+    assert!(matches!(
+        cluster.answers[&12],
+        Err(ProposalRejection::NotAppended(_))
+    ));
     assert!(cluster.members[&leader].streams.is_empty());
 }
 
@@ -188,7 +194,7 @@ fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
     let leader = cluster.elect();
     cluster.submit_as(leader, 1, "a", Some(stamp(0)));
     let now = cluster.now;
-    let operation = Operation {
+    let operation = PlainOperation {
         data: "a".into(),
         session: Some(stamp(0)),
     };
@@ -198,7 +204,7 @@ fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
     assert!(
         effects.iter().any(|effect| matches!(
             effect,
-            Effect::Application(ClientEffect::ReadFirstCopy { id: 2, .. })
+            ReplicaEffect::Application(ProposalEffect::ReadFirstCopy { id: 2, .. })
         )),
         "{effects:?}"
     );
@@ -208,7 +214,7 @@ fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
     let now = cluster.now;
     cluster.raft(leader).first_copy_read(now, 2, None);
     cluster.flush(leader);
-    assert_eq!(cluster.answers[&2], Err(Refusal::LeadershipLost));
+    assert_eq!(cluster.answers[&2], Err(ProposalRejection::LeadershipLost));
 }
 
 /// Another leader may have committed the operation that the client retries.
@@ -220,7 +226,7 @@ fn sequence_of_an_uncommitted_operation_is_not_reported_as_reused() {
     cluster.submit_as(leader, 1, "uncommitted", Some(stamp(0)));
     cluster.submit_as(leader, 2, "other", Some(stamp(0)));
     assert!(
-        matches!(cluster.answers[&2], Err(Refusal::NotAppended(_))),
+        matches!(cluster.answers[&2], Err(ProposalRejection::NotAppended(_))),
         "{:?}",
         cluster.answers[&2]
     );
@@ -237,7 +243,7 @@ fn stamp_by(name: &str, owner: Option<&str>, sequence: u64) -> SessionStamp {
 
 #[test]
 fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
-    let foreign = Err(Refusal::ForeignSession);
+    let foreign = Err(ProposalRejection::ForeignSession);
     for name in ["shop".to_owned(), "x".repeat(256)] {
         let mut cluster = Cluster::new(3);
         let mut leader = cluster.elect();
@@ -255,14 +261,14 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
             (&name, None, 2, Ok(2)),
             (&name, None, 3, Ok(5)),
             (&name, Some("a"), 3, Ok(5)),
-            ("~1.99", Some("a"), 1, Err(Refusal::SessionExpired)),
+            ("~1.99", Some("a"), 1, Err(ProposalRejection::SessionExpired)),
         ];
         for (request, (name, owner, sequence, expected)) in (1..).zip(steps) {
             cluster.submit_as(leader, request, "op", Some(stamp_by(name, owner, sequence)));
-            let answer = cluster.answers[&request]
+            let response = cluster.answers[&request]
                 .clone()
                 .map(|committed| committed.operation_index.0);
-            assert_eq!(answer, expected, "request {request}");
+            assert_eq!(response, expected, "request {request}");
             cluster.cut_off.insert(leader);
             leader = cluster.elect();
             cluster.cut_off.clear();
@@ -272,7 +278,7 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
 
 #[test]
 fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator() {
-    let reused = Refusal::SequenceReused(OperationIndex(1));
+    let reused = ProposalRejection::SequenceReused(OperationIndex(1));
     for (copy, expected) in [
         (Some("a"), Ok(false)),
         (Some("other"), Err(reused)),
@@ -284,7 +290,7 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
         cluster.compact(leader);
         let now = cluster.now;
         for (id, sequence) in [(11, 1), (12, 2)] {
-            let operation = Operation {
+            let operation = PlainOperation {
                 data: "a".into(),
                 session: Some(stamp(sequence)),
             };
@@ -299,9 +305,9 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
         cluster.raft(leader).first_copy_hashed(now, 11, hash);
         cluster.flush(leader);
         cluster.run(Duration::from_secs(1));
-        let answer = cluster.answers[&11].clone();
+        let response = cluster.answers[&11].clone();
         assert_eq!(
-            answer.map(|committed| committed.not_compared),
+            response.map(|committed| committed.not_compared),
             expected,
             "{copy:?}"
         );

@@ -6,33 +6,39 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::codec::DecodeError;
-use crate::replicated_state::{Decoder, EncodeProgress, Mismatch};
-use crate::table::{Change, Changes, Group, Table};
+use crate::codec::LogDecodeError;
+use crate::replicated_state::{EntryValidationError, ReplicatedStateDecoder, StateEncodeProgress};
+use crate::table::{ReplicatedTable, ReplicatedTableDelta, TableGroup, TableGroupChange};
 
 /// Gives a group one value, or removes it if the value is empty.
-fn setting(name: &str, value: &'static str) -> Arc<Changes> {
+fn setting(name: &str, value: &'static str) -> Arc<ReplicatedTableDelta> {
     let values = Some(value).filter(|value| !value.is_empty());
-    let group: Group = values
+    let group: TableGroup = values
         .map(|value| ("key".into(), value.into()))
         .into_iter()
         .collect();
-    Arc::new(Changes(vec![Change::replacing(&name.into(), &group)]))
+    Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+        &name.into(),
+        &group,
+    )]))
 }
 
 pub(crate) fn checkpoint(name: &str, value: &'static str) -> Payload {
-    Payload::Table(setting(name, value))
+    Payload::ConsumerCheckpoint(setting(name, value))
 }
 
-fn table_of(groups: &[(&str, &'static str)]) -> Table {
-    let mut table = Table::default();
+fn table_of(groups: &[(&str, &'static str)]) -> ReplicatedTable {
+    let mut table = ReplicatedTable::default();
     for (name, value) in groups {
         table.apply(&setting(name, value));
     }
     table
 }
 
-fn extend(log: &mut Log, payloads: impl IntoIterator<Item = Payload>) -> Result<(), Mismatch> {
+fn extend(
+    log: &mut ReplicaLog,
+    payloads: impl IntoIterator<Item = Payload>,
+) -> Result<(), EntryValidationError> {
     payloads.into_iter().try_for_each(|payload| {
         log.append(
             log.replicated_state()
@@ -41,8 +47,8 @@ fn extend(log: &mut Log, payloads: impl IntoIterator<Item = Payload>) -> Result<
     })
 }
 
-fn log_with(level: FeatureLevel, groups: &[(&str, &'static str)]) -> Log {
-    let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
+fn log_with(level: FeatureLevel, groups: &[(&str, &'static str)]) -> ReplicaLog {
+    let mut log = ReplicaLog::new(ReplicatedState::new(configuration(3)), 1 << 20);
     let checkpoints = groups.iter().map(|(name, value)| checkpoint(name, value));
     extend(
         &mut log,
@@ -67,7 +73,7 @@ impl Cluster {
         is_appended
     }
 
-    fn committed_table(&self, n: u64) -> (Table, u64) {
+    fn committed_table(&self, n: u64) -> (ReplicatedTable, u64) {
         let state = self.members[&n].log().state();
         (state.committed_table(), state.committed_table_revision())
     }
@@ -100,7 +106,7 @@ fn checkpoint_needs_level_4() {
     let mut log = log_with(FeatureLevel::ATTRIBUTES, &[]);
     assert_eq!(
         extend(&mut log, [checkpoint("a", "1")]),
-        Err(Mismatch::Table(LogIndex(2)))
+        Err(EntryValidationError::Table(LogIndex(2)))
     );
 
     let mut cluster = Cluster::new(3).with_replicators();
@@ -138,7 +144,7 @@ fn no_space_is_spare_if_nearly_full_followers_could_stop_proposals() {
 fn table_survives_a_snapshot_in_pieces() {
     let log = log_with(FeatureLevel::CONSUMERS, &[("c", "3"), ("a", "1"), ("b", "2")]);
     let state = log.replicated_state();
-    let mut progress = EncodeProgress::default();
+    let mut progress = StateEncodeProgress::default();
     let mut pieces = Vec::new();
     while !progress.is_complete() {
         let mut piece = Vec::new();
@@ -146,14 +152,14 @@ fn table_survives_a_snapshot_in_pieces() {
         pieces.push(piece);
     }
     assert_eq!((pieces.len(), pieces.concat()), (3, encoded(state)));
-    let mut decoder = Decoder::new(log.last().index);
+    let mut decoder = ReplicatedStateDecoder::new(log.last().index);
     for byte in pieces.concat() {
         decoder.push(vec![byte].into());
     }
     assert_eq!(decoder.finish().as_ref(), Ok(state));
 }
 
-/// Version 0.2.0 reads level 4 as level 3 with a number before the sessions, and then refuses the level. It refuses a higher level at once.
+/// Version 0.2.0 reads level 4 as level 3 with a number before the sessions, and then rejects the level. It rejects a higher level at once.
 #[test]
 fn version_0_2_does_not_take_a_snapshot_of_level_4_for_corrupt() {
     let at_level = |level, groups| encoded(log_with(level, groups).replicated_state());
@@ -174,7 +180,7 @@ fn snapshot_of_the_next_level_is_not_corrupt() {
     bytes.extend(b"a field of the next version");
     assert_eq!(
         ReplicatedState::decode(bytes.into(), LogIndex(2)),
-        Err(DecodeError::FeatureLevel(FeatureLevel::REHEARSED))
+        Err(LogDecodeError::FeatureLevel(FeatureLevel::REHEARSED))
     );
 }
 

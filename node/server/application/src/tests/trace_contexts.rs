@@ -5,34 +5,36 @@ use raftlog_time::UnixMicros;
 
 use super::append::with_key;
 use super::*;
-use crate::attributes::Envelope;
-use crate::entry::Operations;
-use crate::keys::Digest;
+use crate::attributes::OperationEnvelope;
+use crate::entry::SubmissionOperations;
+use crate::keys::KeyDigest;
 
-type Headers = &'static [(&'static str, &'static str)];
+type TestHeaders = &'static [(&'static str, &'static str)];
 
-const UNTRACED: Headers = &[];
-const TRACED: Headers = &[("traceparent", "1"), ("tracestate", "a=b")];
-const RETRIED: Headers = &[("traceparent", "2")];
-const OTHER: Headers = &[("traceparent", "1"), ("tracestate", "a=b"), ("type", "paid")];
+const UNTRACED: TestHeaders = &[];
+const TRACED: TestHeaders = &[("traceparent", "1"), ("tracestate", "a=b")];
+const RETRIED: TestHeaders = &[("traceparent", "2")];
+const OTHER: TestHeaders = &[("traceparent", "1"), ("tracestate", "a=b"), ("type", "paid")];
 
 /// The place where the leader finds the first copy.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Place {
+enum FirstCopyLocation {
     Memory,
     Disk,
     Replicator,
 }
 
-fn operations(headers: Headers) -> Operations {
-    let envelope = Envelope::new("", headers.iter().copied()).unwrap();
-    Operations::new(&[(envelope, Bytes::from_static(b"data"))]).unwrap()
+fn operations(headers: TestHeaders) -> SubmissionOperations {
+    let envelope = OperationEnvelope::new("", headers.iter().copied()).unwrap();
+    SubmissionOperations::new(&[(envelope, Bytes::from_static(b"data"))]).unwrap()
 }
 
-fn keyed(id: RequestId, headers: Headers) -> Proposal {
+fn keyed(id: RequestId, headers: TestHeaders) -> Proposal {
     let operations = operations(headers);
     let content = operations.content_hash();
-    let untraced_content = operations.untraced().map(|rest| Digest([rest.content_hash(), 0]));
+    let untraced_content = operations
+        .untraced()
+        .map(|rest| KeyDigest([rest.content_hash(), 0]));
     let proposal = Proposal {
         id,
         operations: Some(operations),
@@ -42,7 +44,7 @@ fn keyed(id: RequestId, headers: Headers) -> Proposal {
     with_key(proposal, 1, content)
 }
 
-fn in_session(id: RequestId, headers: Headers) -> Proposal {
+fn in_session(id: RequestId, headers: TestHeaders) -> Proposal {
     Proposal {
         id,
         operations: Some(operations(headers)),
@@ -56,9 +58,9 @@ fn in_session(id: RequestId, headers: Headers) -> Proposal {
 }
 
 /// A single member that has committed `first`.
-fn cluster_with(first: Proposal, level: FeatureLevel, place: Place) -> Cluster {
+fn cluster_with(first: Proposal, level: FeatureLevel, place: FirstCopyLocation) -> Cluster {
     let mut cluster = Cluster::with(1, |config| {
-        if place == Place::Disk {
+        if place == FirstCopyLocation::Disk {
             config.recent_bytes_max = 0;
         }
     });
@@ -71,14 +73,18 @@ fn cluster_with(first: Proposal, level: FeatureLevel, place: Place) -> Cluster {
     assert_eq!(cluster.levels(), [level]);
     cluster.append(1, vec![first]);
     cluster.run(SECOND);
-    if place == Place::Replicator {
+    if place == FirstCopyLocation::Replicator {
         cluster.compact(1);
     }
     cluster
 }
 
-/// The outcome of a retry, if the replicator answers with the hash of an operation that has the headers `hashed`.
-fn retry(cluster: &mut Cluster, proposal: Proposal, hashed: Option<Headers>) -> Result<u64, Refusal> {
+/// The outcome of a retry, if the replicator responds with the hash of an operation that has the headers `hashed`.
+fn retry(
+    cluster: &mut Cluster,
+    proposal: Proposal,
+    hashed: Option<TestHeaders>,
+) -> Result<u64, ProposalRejection> {
     let id = proposal.id;
     cluster.append(1, vec![proposal]);
     if cluster.asked.hashes.pop().is_some() {
@@ -91,9 +97,13 @@ fn retry(cluster: &mut Cluster, proposal: Proposal, hashed: Option<Headers>) -> 
     cluster.outcome(id).unwrap()
 }
 
-fn check_retries(proposal: fn(RequestId, Headers) -> Proposal, conflict: &Refusal) {
+fn check_retries(proposal: fn(RequestId, TestHeaders) -> Proposal, conflict: &ProposalRejection) {
     for level in [FeatureLevel::CONSUMERS, FeatureLevel::UNTRACED_KEYS] {
-        for place in [Place::Memory, Place::Disk, Place::Replicator] {
+        for place in [
+            FirstCopyLocation::Memory,
+            FirstCopyLocation::Disk,
+            FirstCopyLocation::Replicator,
+        ] {
             for first in [UNTRACED, TRACED] {
                 let mut cluster = cluster_with(proposal(1, first), level, place);
                 let outcomes = [(2, UNTRACED), (3, TRACED), (4, RETRIED), (5, OTHER)]
@@ -107,14 +117,18 @@ fn check_retries(proposal: fn(RequestId, Headers) -> Proposal, conflict: &Refusa
 
 #[test]
 fn only_the_trace_context_of_a_retry_may_differ() {
-    check_retries(keyed, &Refusal::KeyReused(OperationIndex(1)));
-    check_retries(in_session, &Refusal::SequenceReused(OperationIndex(1)));
+    check_retries(keyed, &ProposalRejection::KeyReused(OperationIndex(1)));
+    check_retries(in_session, &ProposalRejection::SequenceReused(OperationIndex(1)));
 }
 
 #[test]
 fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
     let stamp = keyed(1, TRACED).key.unwrap();
-    let mut cluster = cluster_with(keyed(1, TRACED), FeatureLevel::CONSUMERS, Place::Replicator);
+    let mut cluster = cluster_with(
+        keyed(1, TRACED),
+        FeatureLevel::CONSUMERS,
+        FirstCopyLocation::Replicator,
+    );
     let keys = &cluster.members[&1].log().replicated_state().keys;
     assert_eq!(keys.get(stamp.key).unwrap().stamp, stamp);
 
@@ -124,18 +138,26 @@ fn key_has_the_released_hash_below_level_5_and_is_recognized_after_the_raise() {
     assert_eq!(cluster.levels(), [FeatureLevel::UNTRACED_KEYS]);
     assert_eq!(retry(&mut cluster, keyed(2, TRACED), None), Ok(1));
     assert_eq!(retry(&mut cluster, keyed(3, RETRIED), Some(UNTRACED)), Ok(1));
-    let reused = Refusal::KeyReused(OperationIndex(1));
+    let reused = ProposalRejection::KeyReused(OperationIndex(1));
     assert_eq!(retry(&mut cluster, keyed(4, OTHER), None), Err(reused));
 }
 
 #[test]
 fn key_of_level_5_needs_no_first_copy() {
-    let mut cluster = cluster_with(keyed(1, TRACED), FeatureLevel::UNTRACED_KEYS, Place::Replicator);
+    let mut cluster = cluster_with(
+        keyed(1, TRACED),
+        FeatureLevel::UNTRACED_KEYS,
+        FirstCopyLocation::Replicator,
+    );
     assert_eq!(retry(&mut cluster, keyed(2, RETRIED), None), Ok(1));
 }
 
 #[test]
 fn identical_retry_is_a_duplicate_if_the_replicator_hashes_all_headers() {
-    let mut cluster = cluster_with(in_session(1, TRACED), FeatureLevel::CONSUMERS, Place::Replicator);
+    let mut cluster = cluster_with(
+        in_session(1, TRACED),
+        FeatureLevel::CONSUMERS,
+        FirstCopyLocation::Replicator,
+    );
     assert_eq!(retry(&mut cluster, in_session(2, TRACED), Some(TRACED)), Ok(1));
 }

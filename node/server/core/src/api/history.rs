@@ -1,6 +1,6 @@
 //! The history of a member that keeps all operations, and the messages by which it copies them from other members.
 
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::replicated_state::ParentCluster;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::{Configuration, Member};
 
@@ -15,7 +15,7 @@ pub struct HistoryOffer {
     /// The members to copy from.
     pub configuration: Configuration,
     /// The cluster that this cluster was recovered from. The follower's replicator may still belong to it.
-    pub parent: Option<Parent>,
+    pub parent: Option<ParentCluster>,
     /// The operations up to here were executed before the cluster was restored.
     pub executed_by_parent: OperationIndex,
 }

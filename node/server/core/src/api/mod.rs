@@ -9,7 +9,7 @@ mod status;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::consensus::Message;
+use raftlog_application::consensus::ReplicaMessage;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{Configuration, Member};
@@ -21,9 +21,10 @@ use super::notice::Notice;
 pub use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
 
 pub use raftlog_application::proposal::{
-    Committed, Condition, Found, LookupId, Proposal, Refusal, Request, StreamId,
+    AppendCondition, CommittedProposal, Proposal, ProposalBatch, ProposalRejection, ProposalStreamId,
+    SubjectLookupId, SubjectLookupResponse,
 };
-pub use raftlog_application::replicated_state::Parent;
+pub use raftlog_application::replicated_state::ParentCluster;
 pub use raftlog_raft::ReadCounts;
 pub use raftlog_raft::effect::ElectedBy;
 pub use raftlog_raft::ids::RequestId;
@@ -56,7 +57,7 @@ pub enum Input {
     /// The node's deadline has passed.
     Tick,
     /// A message from another member. The cluster ID and both member IDs are checked.
-    Message(Message),
+    Message(ReplicaMessage),
     /// Messages to this member may be lost: the stream broke, or a message was dropped.
     PeerStreamBroken(MemberId),
     /// A part of a leader's snapshot. The IDs are checked.
@@ -66,7 +67,7 @@ pub enum Input {
     /// Parts of a snapshot that were sent to this member may be lost.
     SnapshotStreamBroken(MemberId),
     /// A request of a client. [`Output::Answer`] answers each of its proposals.
-    Submit(Request),
+    Submit(ProposalBatch),
     /// The wall clock of this host. It is needed before the first message, and again whenever it may have been set.
     WallClock(UnixMicros),
     /// The last measurement of the volume with the data directory.
@@ -81,12 +82,12 @@ pub enum Input {
     /// The answer to [`Output::LookUpSubjects`].
     SubjectsFound {
         /// The ID of that output.
-        id: LookupId,
+        id: SubjectLookupId,
         /// `None` if the replicator has not answered in time.
-        found: Option<Found>,
+        found: Option<SubjectLookupResponse>,
     },
     /// This stream will send no more proposals: the node can forget it.
-    StreamClosed(StreamId),
+    StreamClosed(ProposalStreamId),
     /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
     ExecutionAwaited,
     /// A request for the commit index of this leader, which its replicator then learns without delay. The node first makes sure that it
@@ -279,7 +280,7 @@ pub enum Output {
     /// Execute this operation on the disk. [`Input::Disk`] returns the result. Only a few operations are pending at a time.
     Disk(OpId, Op),
     /// Send this message to another member of the configuration.
-    Send(Message),
+    Send(ReplicaMessage),
     /// Send this part of a snapshot to a follower.
     InstallSnapshot(InstallSnapshot),
     /// Send this response to the leader whose snapshot is being installed.
@@ -289,7 +290,7 @@ pub enum Output {
         /// The proposal's ID.
         id: RequestId,
         /// Whether it was committed.
-        result: Result<Committed, Refusal>,
+        result: Result<CommittedProposal, ProposalRejection>,
     },
     /// The answer to [`Input::AskCommitIndex`].
     CommitIndex {
@@ -376,11 +377,11 @@ pub enum Output {
     /// Ask the replicator for the last operations of subjects. Submissions wait until [`Input::SubjectsFound`] answers.
     LookUpSubjects {
         /// Number of the lookup.
-        id: LookupId,
+        id: SubjectLookupId,
         /// The search has to reach this operation, which is committed.
         through: OperationIndex,
         /// One for each subject.
-        conditions: Vec<Condition>,
+        conditions: Vec<AppendCondition>,
     },
     /// End the stream to this node's replicator after the messages that are already queued.
     EndReplicatorStream(StreamEnd),

@@ -1,7 +1,7 @@
 //! Results of requests, and the reasons why requests are refused.
 
 use bytes::Bytes;
-use raftlog_application::table::Table;
+use raftlog_application::table::ReplicatedTable;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Leader;
 use raftlog_storage::snapshots::Manifest;
@@ -39,7 +39,7 @@ pub struct TakenSnapshot {
     /// The last operation in it.
     pub position: OperationPosition,
     /// Its consumers; `None` for a snapshot that has only just come from the leader.
-    pub table: Option<Table>,
+    pub table: Option<ReplicatedTable>,
 }
 
 /// Why a request for a snapshot failed.
@@ -114,7 +114,7 @@ pub struct CommittedTable {
     /// The node's cluster.
     pub cluster: ClusterId,
     /// The consumers.
-    pub table: Table,
+    pub table: ReplicatedTable,
     /// The number of checkpoints that have changed the table.
     pub revision: u64,
     /// The last committed operation.

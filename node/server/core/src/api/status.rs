@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::replicated_state::ParentCluster;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ReadCounts;
 use raftlog_raft::effect::ElectedBy;
@@ -166,7 +166,7 @@ pub struct Status {
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<Configuration>,
     /// The cluster that this cluster was recovered from, if any.
-    pub parent: Option<Parent>,
+    pub parent: Option<ParentCluster>,
     /// The configuration that formed the cluster.
     pub bootstrap: Option<Arc<Configuration>>,
     /// Whether the committed configuration lists this member.

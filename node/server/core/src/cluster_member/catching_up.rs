@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_raft::Progress;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_time::MonotonicTime;
@@ -69,14 +69,14 @@ enum Seen {
 
 impl CatchingUp {
     /// Checks the progress of all members if that is due.
-    pub(super) fn check(&mut self, now: MonotonicTime, raft: &Replica, sender: &mut SnapshotSender) {
+    pub(super) fn check(&mut self, now: MonotonicTime, raft: &RaftReplica, sender: &mut SnapshotSender) {
         if now >= self.next_check {
             sender.end_unrequested(now, absent_max(raft));
             self.check_now(now, raft, sender);
         }
     }
 
-    pub(super) fn check_now(&mut self, now: MonotonicTime, raft: &Replica, sender: &SnapshotSender) {
+    pub(super) fn check_now(&mut self, now: MonotonicTime, raft: &RaftReplica, sender: &SnapshotSender) {
         self.next_check = now + CHECK_INTERVAL;
         let base = raft.log().base().position.index;
         let mut members = BTreeMap::new();
@@ -139,13 +139,13 @@ impl CatchingUp {
 }
 
 /// The time after which a silent member no longer holds back the log.
-fn absent_max(raft: &Replica) -> Duration {
+fn absent_max(raft: &RaftReplica) -> Duration {
     ABSENT_MAX.max(raft.config().election_timeout_max * ABSENT_TIMEOUTS_MAX)
 }
 
 fn seen(
     now: MonotonicTime,
-    raft: &Replica,
+    raft: &RaftReplica,
     id: MemberId,
     progress: &Progress,
     sending: Option<Sending>,

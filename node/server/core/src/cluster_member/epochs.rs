@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raftlog_application::Replica;
-use raftlog_application::table::{CHANGES_BYTES_MAX, Changes};
+use raftlog_application::RaftReplica;
+use raftlog_application::table::{CHANGES_BYTES_MAX, ReplicatedTableDelta};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_replicate_log::{ConsumersControl, EpochCheckpoint};
@@ -78,7 +78,7 @@ enum Phase {
 #[derive(Debug)]
 enum Unconfirmed {
     /// It waits until it may be appended.
-    Held(Arc<Changes>),
+    Held(Arc<ReplicatedTableDelta>),
     /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
     Appended,
 }
@@ -87,16 +87,16 @@ fn send(control: ConsumersControl, outputs: &mut Vec<Output>) {
     outputs.push(Output::Replicator(ToReplicator::Consumers(control)));
 }
 
-pub(super) fn has_consumers(raft: &Replica) -> bool {
+pub(super) fn has_consumers(raft: &RaftReplica) -> bool {
     raft.log().replicated_state().table.groups().len() > 0
 }
 
-pub(super) fn stores_leases(raft: &Replica) -> bool {
+pub(super) fn stores_leases(raft: &RaftReplica) -> bool {
     raft.committed_feature_level() >= FeatureLevel::STORED_LEASES
 }
 
 impl Epoch {
-    fn send_time_if_due(&mut self, now: MonotonicTime, raft: &mut Replica, outputs: &mut Vec<Output>) {
+    fn send_time_if_due(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<Output>) {
         let mut is_due = self
             .time_sent_at
             .is_none_or(|sent_at| has_consumers(raft) && now >= sent_at + LOG_TIME_INTERVAL);
@@ -136,7 +136,7 @@ impl Epochs {
     }
 
     /// Whether the node stops, and leaves the stored leases to the next leader, or to its own next start.
-    pub(super) fn is_closing(&self, raft: &Replica) -> bool {
+    pub(super) fn is_closing(&self, raft: &RaftReplica) -> bool {
         self.is_stopping && stores_leases(raft)
     }
 
@@ -155,7 +155,7 @@ impl Epochs {
     }
 
     /// Takes a checkpoint. The error is the replicator's violation of the protocol.
-    pub(super) fn received(&mut self, checkpoint: EpochCheckpoint, raft: &Replica) -> anyhow::Result<()> {
+    pub(super) fn received(&mut self, checkpoint: EpochCheckpoint, raft: &RaftReplica) -> anyhow::Result<()> {
         let EpochCheckpoint {
             epoch: number,
             changes,
@@ -194,7 +194,7 @@ impl Epochs {
     }
 
     /// Asks the replicator for its last checkpoint, if there are consumers and the log has space for it.
-    pub(super) fn hand_over(&mut self, raft: &Replica, outputs: &mut Vec<Output>) {
+    pub(super) fn hand_over(&mut self, raft: &RaftReplica, outputs: &mut Vec<Output>) {
         if let State::Begun(epoch) = &mut self.state
             && has_consumers(raft)
             && epoch.phase == Phase::Serving
@@ -207,7 +207,7 @@ impl Epochs {
 
     /// Whether the last checkpoint was requested or has arrived, and may still be stored. With leases it has to be committed, because a
     /// node without a successor has no transfer that would wait for that.
-    pub(super) fn awaits_last_checkpoint(&self, raft: &Replica) -> bool {
+    pub(super) fn awaits_last_checkpoint(&self, raft: &RaftReplica) -> bool {
         let State::Begun(epoch) = &self.state else {
             return false;
         };
@@ -225,7 +225,11 @@ impl Epochs {
 
     /// Ends an epoch whose replicator has stopped serving for a transfer of leadership that has failed. The epoch first gets its
     /// checkpoint confirmed, so that clients learn the outcome of their commands. Returns whether it has ended.
-    pub(super) fn end_after_failed_transfer(&mut self, raft: &Replica, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn end_after_failed_transfer(
+        &mut self,
+        raft: &RaftReplica,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
         let is_over = |epoch: &Epoch| {
             matches!(epoch.phase, Phase::HandingOver | Phase::HandedOver)
                 && (epoch.unconfirmed.is_none() || epoch.is_full)
@@ -247,7 +251,7 @@ impl Epochs {
     pub(super) fn poll(
         &mut self,
         now: MonotonicTime,
-        raft: &mut Replica,
+        raft: &mut RaftReplica,
         has_space: bool,
         outputs: &mut Vec<Output>,
     ) -> bool {
@@ -287,7 +291,7 @@ impl Epochs {
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
-    fn load(&mut self, now: MonotonicTime, raft: &mut Replica, outputs: &mut Vec<Output>) {
+    fn load(&mut self, now: MonotonicTime, raft: &mut RaftReplica, outputs: &mut Vec<Output>) {
         let after = match &self.state {
             State::Ended => "",
             State::Loading(_, after) => after,
@@ -321,6 +325,6 @@ impl Epochs {
     }
 }
 
-fn leads_in(raft: &Replica, term: Term) -> bool {
+fn leads_in(raft: &RaftReplica, term: Term) -> bool {
     raft.is_leader() && raft.term() == term
 }

@@ -38,7 +38,12 @@ impl ClusterMember {
         let through = kept.erasure.erased_through;
         if store.erased_through() < through
             && through <= view(&self.raft).committed()
-            && self.raft.log().state().committed_table().obeys_erasures(through)
+            && self
+                .raft
+                .log()
+                .state()
+                .committed_table()
+                .has_applied_erasures(through)
         {
             self.erasing = Some(through);
             store.wal.retire_segments();

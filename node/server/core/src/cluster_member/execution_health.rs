@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
@@ -114,7 +114,7 @@ impl ExecutionHealth {
         &mut self,
         now: MonotonicTime,
         feed: &Feed,
-        raft: &Replica,
+        raft: &RaftReplica,
     ) -> Option<MonotonicTime> {
         let leading_term = feed.reported_progress().leading_term;
         let for_all = || ForAll {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
@@ -17,7 +17,7 @@ const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
 impl ReplicatorLink {
     /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
-    fn unmarked(&self, raft: &Replica) -> Option<OperationIndex> {
+    fn unmarked(&self, raft: &RaftReplica) -> Option<OperationIndex> {
         if !self.feed.is_on_leader() {
             return None;
         }
@@ -26,12 +26,12 @@ impl ReplicatorLink {
         (is_new && !raft.is_marking_execution()).then_some(through)
     }
 
-    pub(super) fn mark_deadline(&self, raft: &Replica) -> MonotonicTime {
+    pub(super) fn mark_deadline(&self, raft: &RaftReplica) -> MonotonicTime {
         self.unmarked(raft)
             .map_or(MonotonicTime::NEVER, |_| self.mark_due(raft))
     }
 
-    fn mark_due(&self, raft: &Replica) -> MonotonicTime {
+    fn mark_due(&self, raft: &RaftReplica) -> MonotonicTime {
         if raft.writes_into_reserves() && self.feed.unrecorded_parking(raft.log()).is_none() {
             self.next_mark + FULL_DISK_MARK_DELAY
         } else {
@@ -40,12 +40,12 @@ impl ReplicatorLink {
     }
 
     /// Appends a mark if the interval has passed. Returns whether it did.
-    pub(super) fn poll_mark(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
+    pub(super) fn poll_mark(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> bool {
         now >= self.mark_due(raft) && self.mark_execution(now, raft)
     }
 
     /// Appends a mark now, if there is anything to record. Returns whether it did.
-    pub(super) fn mark_execution(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
+    pub(super) fn mark_execution(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> bool {
         let Some(through) = self.unmarked(raft) else {
             return false;
         };

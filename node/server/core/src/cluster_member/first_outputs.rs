@@ -1,7 +1,7 @@
 //! Warns if the first outputs of a cluster belong to old operations: a state machine was added to an existing log, or has begun to emit.
 //! Followers warn too, so a rolling change shows it before it reaches the leader.
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_raft::ids::OperationIndex;
 
 use crate::feed::Feed;
@@ -21,7 +21,7 @@ impl FirstOutputs {
     }
 
     /// Takes the replicator's latest progress, and returns the warning if that is due.
-    pub(super) fn warning(&mut self, feed: &Feed, raft: &Replica) -> Option<Notice> {
+    pub(super) fn warning(&mut self, feed: &Feed, raft: &RaftReplica) -> Option<Notice> {
         let progress = feed.reported_progress();
         let had_emitted = self.has_emitted;
         self.has_emitted = progress.last_output > 0;

@@ -77,7 +77,7 @@ impl ClusterMember {
         let has_leases_to_store = has_consumers && stores_leases(&self.raft);
         self.raft.set_prepares_transfers(has_leases_to_store);
         if has_consumers && now >= link.given_up_at {
-            self.raft.hand_over_for_replicator(now);
+            self.raft.transfer_leadership_for_replicator(now);
         }
     }
 

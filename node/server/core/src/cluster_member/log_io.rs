@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use raftlog_application::consensus::Persist;
-use raftlog_application::entry::Entry;
+use raftlog_application::consensus::ReplicaPersistRequest;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
 use raftlog_raft::log::Base;
@@ -67,7 +67,7 @@ impl LogIo {
         }
     }
 
-    pub(super) fn append(&mut self, persist: Persist, wal: &mut Wal<Entry>) {
+    pub(super) fn append(&mut self, persist: ReplicaPersistRequest, wal: &mut Wal<LogEntry>) {
         let state = persist.hard_state.map(|state| {
             let mut bytes = Vec::new();
             state.encode(&mut bytes);
@@ -96,8 +96,8 @@ impl LogIo {
         &mut self,
         purpose: ReadPurpose,
         range: ReadRange,
-        wal: &mut Wal<Entry>,
-    ) -> (u64, Option<Vec<Entry>>) {
+        wal: &mut Wal<LogEntry>,
+    ) -> (u64, Option<Vec<LogEntry>>) {
         self.last_read += 1;
         self.reads.push_back((self.last_read, purpose));
         let ReadRange {
@@ -116,7 +116,7 @@ impl LogIo {
     }
 
     /// Consensus has received everything that the corrupt end of the log may have lost.
-    pub(super) fn repair(&mut self, wal: &mut Wal<Entry>) {
+    pub(super) fn repair(&mut self, wal: &mut Wal<LogEntry>) {
         if std::mem::take(&mut self.needs_repair) {
             wal.repaired();
         }

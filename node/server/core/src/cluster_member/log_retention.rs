@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
@@ -107,7 +107,7 @@ impl LogRetention {
 
 /// Whether a snapshot could replace entries of the log. Every snapshot ends with an operation. So a log without operations, which
 /// elections alone may have filled, has to accept the first operation.
-fn can_be_compacted(log: &Log) -> bool {
+fn can_be_compacted(log: &ReplicaLog) -> bool {
     log.replicated_state().operation_index > OperationIndex(0) && log.last().index > log.base().position.index
 }
 

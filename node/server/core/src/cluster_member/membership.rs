@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::Configuration;
 use raftlog_time::MonotonicTime;
@@ -24,7 +24,7 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(
-        raft: &Replica,
+        raft: &RaftReplica,
         cluster: ClusterId,
         bootstrap: Configuration,
         was_listed: bool,
@@ -41,7 +41,7 @@ impl Membership {
     }
 
     /// Takes over the configuration in force.
-    pub(super) fn update(&mut self, raft: &Replica) {
+    pub(super) fn update(&mut self, raft: &RaftReplica) {
         if raft.configuration() != &*self.configuration {
             self.configuration = Arc::new(raft.configuration().clone());
             self.was_listed |= self.configuration.member(raft.id()).is_some();
@@ -54,7 +54,7 @@ impl Membership {
     }
 
     /// The version to record in the identity file, if it has to change. [`NOT_REMOVED`](super::NOT_REMOVED) clears it.
-    pub(super) fn removal_to_store(&mut self, now: MonotonicTime, raft: &Replica) -> Option<LogIndex> {
+    pub(super) fn removal_to_store(&mut self, now: MonotonicTime, raft: &RaftReplica) -> Option<LogIndex> {
         if self.removal.is_empty() {
             return None;
         }
@@ -74,7 +74,7 @@ impl Membership {
 
     /// The version of the configuration that removed this member, if any. While the end of the log is in doubt there is no answer: the
     /// member may have been added again, and count in a majority.
-    pub(super) fn removed_by(&self, raft: &Replica) -> Option<LogIndex> {
+    pub(super) fn removed_by(&self, raft: &RaftReplica) -> Option<LogIndex> {
         let reported = self.removal.version(raft.configuration().version);
         let removed_by = reported
             .filter(|_| self.was_listed)
@@ -83,7 +83,7 @@ impl Membership {
     }
 
     /// The version of the configuration that removed this member, if its own log has that as the latest and committed configuration.
-    fn removed_by_log(&self, raft: &Replica) -> Option<LogIndex> {
+    fn removed_by_log(&self, raft: &RaftReplica) -> Option<LogIndex> {
         let configuration = raft.configuration();
         let committed = raft.committed_configuration();
         let is_removed =

@@ -27,10 +27,10 @@ mod status;
 mod ticks;
 mod transfer;
 
-use raftlog_application::Replica;
-use raftlog_application::consensus::{Effect, Persist};
-use raftlog_application::entry::Entry;
-use raftlog_application::proposal::ClientEffect;
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::{ReplicaEffect, ReplicaPersistRequest};
+use raftlog_application::entry::LogEntry;
+use raftlog_application::proposal::ProposalEffect;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_raft::membership::Configuration;
@@ -58,7 +58,7 @@ use transfer::Transfers;
 
 #[derive(Debug)]
 pub(super) struct ClusterMember {
-    raft: Replica,
+    raft: RaftReplica,
     membership: Membership,
     log_io: LogIo,
     log_retention: LogRetention,
@@ -94,7 +94,7 @@ pub(super) struct Parts {
 }
 
 impl ClusterMember {
-    pub(super) fn new(raft: Replica, parts: Parts) -> Self {
+    pub(super) fn new(raft: RaftReplica, parts: Parts) -> Self {
         let Parts {
             cluster,
             bootstrap,
@@ -128,11 +128,11 @@ impl ClusterMember {
         }
     }
 
-    pub(super) fn raft(&self) -> &Replica {
+    pub(super) fn raft(&self) -> &RaftReplica {
         &self.raft
     }
 
-    pub(super) fn raft_mut(&mut self) -> &mut Replica {
+    pub(super) fn raft_mut(&mut self) -> &mut RaftReplica {
         &mut self.raft
     }
 
@@ -188,7 +188,7 @@ impl ClusterMember {
         now: MonotonicTime,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Option<WalEvent<Entry>> {
+    ) -> Option<WalEvent<LogEntry>> {
         let mut event = None;
         if now >= self.retry_full_disk {
             self.retry_full_disk = now + FULL_DISK_RETRY_INTERVAL;
@@ -219,7 +219,7 @@ impl ClusterMember {
         self.snapshot_builder.is_ready_for_chunk()
     }
 
-    pub(super) fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<Entry>, store: &Store) {
+    pub(super) fn wal_event(&mut self, now: MonotonicTime, event: WalEvent<LogEntry>, store: &Store) {
         match event {
             WalEvent::Persisted(ticket) => {
                 if let Some(ticket) = self.log_io.consensus_ticket(ticket) {
@@ -259,7 +259,7 @@ impl ClusterMember {
         true
     }
 
-    fn entries_read(&mut self, now: MonotonicTime, id: u64, entries: Vec<Entry>) {
+    fn entries_read(&mut self, now: MonotonicTime, id: u64, entries: Vec<LogEntry>) {
         match self.log_io.read_done(id) {
             Some(ReadPurpose::Replicate(member)) => self.raft.entries_read(now, member, entries),
             Some(ReadPurpose::Feed) => self.replicator.feed.entries_read(entries),
@@ -356,22 +356,22 @@ impl ClusterMember {
     fn carry_out(
         &mut self,
         now: MonotonicTime,
-        effect: Effect,
+        effect: ReplicaEffect,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> bool {
         match effect {
-            Effect::Persist(persist) => self.persist(persist, store),
-            Effect::Send(message) => outputs.push(Output::Send(message)),
-            Effect::Application(ClientEffect::Answer(id, result)) => {
+            ReplicaEffect::Persist(persist) => self.persist(persist, store),
+            ReplicaEffect::Send(message) => outputs.push(Output::Send(message)),
+            ReplicaEffect::Application(ProposalEffect::Respond(id, result)) => {
                 outputs.push(Output::Answer { id, result });
             }
-            Effect::Transferred(id, result) => outputs.push(self.transfer_response(id, result)),
-            Effect::MembershipChanged(id, result) => {
+            ReplicaEffect::Transferred(id, result) => outputs.push(self.transfer_response(id, result)),
+            ReplicaEffect::MembershipChanged(id, result) => {
                 outputs.push(Output::MembershipChanged { id, result });
             }
-            Effect::ReadReady(id, index) => self.read_ready(id, index, outputs),
-            Effect::ReadEntries {
+            ReplicaEffect::ReadReady(id, index) => self.read_ready(id, index, outputs),
+            ReplicaEffect::ReadEntries {
                 member,
                 first,
                 last,
@@ -384,17 +384,17 @@ impl ClusterMember {
                 };
                 return self.read(now, ReadPurpose::Replicate(member), range, store);
             }
-            Effect::ReadHash { member, theirs } => {
+            ReplicaEffect::ReadHash { member, theirs } => {
                 let range = ReadRange::one(theirs.position.index);
                 return self.read(now, ReadPurpose::CompareLogs(member, theirs), range, store);
             }
-            Effect::Application(ClientEffect::ReadFirstCopy { id, at }) => {
+            ReplicaEffect::Application(ProposalEffect::ReadFirstCopy { id, at }) => {
                 return self.read(now, ReadPurpose::CompareOperations(id), ReadRange::one(at), store);
             }
-            Effect::Application(ClientEffect::HashFirstCopy { id, first }) => {
+            ReplicaEffect::Application(ProposalEffect::HashFirstCopy { id, first }) => {
                 outputs.push(Output::HashOperation { id, index: first });
             }
-            Effect::Application(ClientEffect::LookUpSubjects {
+            ReplicaEffect::Application(ProposalEffect::LookUpSubjects {
                 id,
                 through,
                 conditions,
@@ -403,13 +403,13 @@ impl ClusterMember {
                 through,
                 conditions,
             }),
-            Effect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
-            Effect::Notice(notice) => outputs.push(Output::Notice(Notice::Consensus(notice))),
+            ReplicaEffect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
+            ReplicaEffect::Notice(notice) => outputs.push(Output::Notice(Notice::Consensus(notice))),
         }
         false
     }
 
-    fn persist(&mut self, persist: Persist, store: &mut Store) {
+    fn persist(&mut self, persist: ReplicaPersistRequest, store: &mut Store) {
         if let Some(from) = persist.truncate_from {
             self.replicator
                 .feed
@@ -446,7 +446,7 @@ impl ClusterMember {
 }
 
 /// The part of the log that the feed may see. The view has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
-fn view(raft: &Replica) -> View<'_> {
+fn view(raft: &RaftReplica) -> View<'_> {
     let planted = raft.config().planted;
     let persisted = raft.persisted_index();
     plant!(planted, ExecutedBeyondPersisted, let persisted = raft.log().last().index);

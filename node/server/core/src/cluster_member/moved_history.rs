@@ -4,7 +4,7 @@
 //! everything. So whatever a member has acknowledged is on its disks, and the argument of Raft covers the history too. The two gates are
 //! [`ClusterMember::may_give_up`] for compaction, and [`Gate`] for the snapshots of a leader.
 
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::replicated_state::ParentCluster;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::membership::Member;
@@ -35,7 +35,7 @@ impl ClusterMember {
     }
 
     /// The cluster that this cluster was recovered from.
-    pub(super) fn parent(&self) -> Option<Parent> {
+    pub(super) fn parent(&self) -> Option<ParentCluster> {
         self.offer()
             .map_or(self.raft.log().replicated_state().parent, |offer| offer.parent)
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::OutputBatch;
@@ -37,7 +37,7 @@ pub(super) struct OutputRequests {
 
 impl OutputRequests {
     /// Forgets the last request, because a new stream to the replicator does not know it.
-    pub(super) fn stream_opened(&mut self, raft: &Replica) {
+    pub(super) fn stream_opened(&mut self, raft: &RaftReplica) {
         self.inherited = None;
         plant!(raft.config().planted, OutputsAskedOnce, return);
         self.asked = None;
@@ -63,7 +63,7 @@ impl OutputRequests {
         now: MonotonicTime,
         feed: &Feed,
         soundness: Soundness,
-        raft: &mut Replica,
+        raft: &mut RaftReplica,
         outputs: &mut Vec<Output>,
     ) -> bool {
         // A wrong output would stay in the log for good. So a state machine that differs leaves outputs to the next leader, if there is
@@ -116,7 +116,7 @@ impl OutputRequests {
 
     /// Logs that the state machine has lost count. Each output in the log uses up a number, so a state that includes the whole log cannot
     /// be at a lower number.
-    fn note_miscount(&mut self, last: u64, appended: u64, raft: &Replica, outputs: &mut Vec<Output>) {
+    fn note_miscount(&mut self, last: u64, appended: u64, raft: &RaftReplica, outputs: &mut Vec<Output>) {
         if self.miscounted != appended {
             self.miscounted = appended;
             outputs.push(Output::Notice(Notice::Warning {
@@ -130,7 +130,13 @@ impl OutputRequests {
         }
     }
 
-    fn note_missing(&mut self, now: MonotonicTime, number: u64, raft: &Replica, outputs: &mut Vec<Output>) {
+    fn note_missing(
+        &mut self,
+        now: MonotonicTime,
+        number: u64,
+        raft: &RaftReplica,
+        outputs: &mut Vec<Output>,
+    ) {
         self.retry = Some(now + RETRY);
         if self.missing != number {
             self.missing = number;
@@ -146,7 +152,7 @@ impl OutputRequests {
 }
 
 /// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to answer.
-fn has_successor(now: MonotonicTime, raft: &Replica) -> bool {
+fn has_successor(now: MonotonicTime, raft: &RaftReplica) -> bool {
     raft.progress().any(|(id, follower)| {
         let is_voter = raft.configuration().is_voter(id);
         let is_alive = now < follower.acknowledged.at + raft.config().election_timeout_max;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
 use raftlog_time::MonotonicTime;
 
@@ -67,7 +67,7 @@ impl ReplicatorLink {
         self.machine.soundness(&self.feed)
     }
 
-    pub(super) fn deadline(&self, raft: &Replica) -> MonotonicTime {
+    pub(super) fn deadline(&self, raft: &RaftReplica) -> MonotonicTime {
         self.mark_deadline(raft)
             .min(self.pace.deadline())
             .min(self.feed.deadline())

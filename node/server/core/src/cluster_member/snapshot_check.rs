@@ -1,8 +1,8 @@
 //! Compares snapshots with the log. A snapshot may come from a corrupt member, and the entry that it ends with may have left memory here,
 //! or may arrive later. So before the log is compacted up to a snapshot, that entry is read from disk and compared.
 
-use raftlog_application::Replica;
-use raftlog_application::entry::Entry;
+use raftlog_application::RaftReplica;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
@@ -30,7 +30,7 @@ impl SnapshotCheck {
     }
 
     /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotCheck::finish`].
-    pub(super) fn begin(&mut self, raft: &Replica, snapshots: &Snapshots) -> Option<Base> {
+    pub(super) fn begin(&mut self, raft: &RaftReplica, snapshots: &Snapshots) -> Option<Base> {
         if self.is_reading {
             return None;
         }
@@ -43,7 +43,7 @@ impl SnapshotCheck {
     }
 
     /// Compares the end of a snapshot with the entry on disk. There is no entry if the log was compacted beyond it meanwhile.
-    pub(super) fn finish(&mut self, snapshot: Base, entry: Option<&Entry>) {
+    pub(super) fn finish(&mut self, snapshot: Base, entry: Option<&LogEntry>) {
         self.is_reading = false;
         let Some(entry) = entry else { return };
         let Base {

@@ -99,7 +99,7 @@ impl ClusterMember {
         let state = self.raft.log().replicated_state();
         KeyUse {
             count: state.keys.len() as u64,
-            spared: self.raft.log().state().spared_keys() as u64,
+            spared: self.raft.log().state().retained_keys() as u64,
             oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
             oldest_time: state.keys.oldest(),
         }
@@ -112,7 +112,7 @@ impl ClusterMember {
             count: number(log.replicated_state().sessions.len()),
             bytes: number(log.state().session_bytes()),
             evicted: log.state().sessions_evicted(),
-            answers_forgotten: log.state().session_answers_forgotten(),
+            answers_forgotten: log.state().session_responses_forgotten(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Passes the deadline of the own state machine to consensus, which appends a tick when it is due.
 
-use raftlog_application::Replica;
-use raftlog_application::Wake;
+use raftlog_application::RaftReplica;
+use raftlog_application::TimerWakeOutcome;
 use raftlog_time::MonotonicTime;
 
 use super::replicator::ReplicatorLink;
@@ -11,15 +11,15 @@ impl ReplicatorLink {
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
     /// machines of the other members wait for the tick too.
-    pub(super) fn poll_tick(&mut self, now: MonotonicTime, raft: &mut Replica) -> bool {
+    pub(super) fn poll_tick(&mut self, now: MonotonicTime, raft: &mut RaftReplica) -> bool {
         self.next_tick = MonotonicTime::NEVER;
         let progress = self.feed.reported_progress();
         let Some(wake_at) = progress.wake_at else {
             return false;
         };
         match raft.wake_state_machine(now, wake_at, progress.executed_index) {
-            Wake::Appended => true,
-            Wake::Later(time) => {
+            TimerWakeOutcome::Appended => true,
+            TimerWakeOutcome::Later(time) => {
                 self.next_tick = time;
                 false
             }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_replicate_log::PackedOperations;
 
@@ -96,8 +96,8 @@ impl Feeding {
     }
 
     /// The operations among these entries that were not sent, and the weight of all entries.
-    fn pack<'a>(&self, entries: impl Iterator<Item = &'a Entry> + Clone) -> (PackedOperations, usize) {
-        let bytes = entries.clone().map(Entry::weight).sum();
+    fn pack<'a>(&self, entries: impl Iterator<Item = &'a LogEntry> + Clone) -> (PackedOperations, usize) {
+        let bytes = entries.clone().map(LogEntry::weight).sum();
         (PackedOperations::new(entries, self.next), bytes)
     }
 

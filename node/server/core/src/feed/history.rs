@@ -1,6 +1,6 @@
 //! The feed's part in a history that moves to the replicator: it asks for the replicator's promise, and decides when to copy.
 
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::replicated_state::ParentCluster;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
@@ -43,7 +43,7 @@ impl HistoryView<'static> {
 
 impl View<'_> {
     /// The cluster that this cluster was recovered from.
-    pub(super) fn parent(&self) -> Option<Parent> {
+    pub(super) fn parent(&self) -> Option<ParentCluster> {
         self.history
             .offer
             .map_or(self.log.replicated_state().parent, |offer| offer.parent)

@@ -3,7 +3,7 @@
 //! the commit index that it knows.
 
 use anyhow::bail;
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
@@ -71,7 +71,7 @@ impl Feed {
     }
 
     /// The replicator's report of parked operations, if the log does not record it yet.
-    pub(crate) fn unrecorded_parking(&self, log: &Log) -> Option<&ParkedSetReport> {
+    pub(crate) fn unrecorded_parking(&self, log: &ReplicaLog) -> Option<&ParkedSetReport> {
         self.parking.unrecorded(log)
     }
 

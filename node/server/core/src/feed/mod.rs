@@ -28,8 +28,8 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::Entry;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::LogEntry;
 use raftlog_planted::Planted;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::feature::FeatureLevel;
@@ -130,7 +130,7 @@ pub(super) enum Step {
 /// The part of the node that the feed may show to the replicator.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct View<'a> {
-    pub(super) log: &'a Log,
+    pub(super) log: &'a ReplicaLog,
     pub(super) commit: LogIndex,
     pub(super) persisted: LogIndex,
     /// The newest snapshot: the last entry that it covers, and its contents.
@@ -375,7 +375,7 @@ impl Feed {
         }
     }
 
-    pub(super) fn entries_read(&mut self, entries: Vec<Entry>) {
+    pub(super) fn entries_read(&mut self, entries: Vec<LogEntry>) {
         let is_comparing = matches!(self.state, State::Comparing { .. });
         // Two positions may have to be compared. If the second read displaced the first, both would be read again and again.
         if !is_comparing {

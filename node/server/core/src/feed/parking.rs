@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::State as _;
@@ -38,14 +38,14 @@ struct Sent {
     truncated_at: Option<OperationIndex>,
 }
 
-fn revision(log: &Log) -> Option<u64> {
+fn revision(log: &ReplicaLog) -> Option<u64> {
     (log.state().committed_feature_level() >= FeatureLevel::ATTRIBUTES)
         .then(|| log.state().committed_parked_revision())
 }
 
 impl ParkingFeed {
     /// Whether a replicator that knows of commits up to `known` can start from the committed set.
-    pub(super) fn can_begin_epoch(log: &Log, known: OperationIndex) -> bool {
+    pub(super) fn can_begin_epoch(log: &ReplicaLog, known: OperationIndex) -> bool {
         revision(log).is_none()
             || !log.state().has_uncommitted_mark() && log.replicated_state().parked.last() <= known
     }
@@ -69,7 +69,7 @@ impl ParkingFeed {
     }
 
     /// The report that the log does not have yet, if it can have it.
-    pub(super) fn unrecorded(&self, log: &Log) -> Option<&ParkedSetReport> {
+    pub(super) fn unrecorded(&self, log: &ReplicaLog) -> Option<&ParkedSetReport> {
         let report = self.report.as_ref();
         report.filter(|report| report.version > self.recorded && log.replicated_state().has_attributes())
     }
@@ -85,13 +85,13 @@ impl ParkingFeed {
     }
 
     /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
-    pub(super) fn has_news(&self, log: &Log, known: OperationIndex) -> bool {
+    pub(super) fn has_news(&self, log: &ReplicaLog, known: OperationIndex) -> bool {
         let sent = self.sent;
         (sent.revision, sent.epoch, sent.confirmed) != (revision(log), self.epoch, self.confirmed)
             || sent.truncated_at.is_some_and(|at| at < known)
     }
 
-    pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParkedSet {
+    pub(super) fn next_message(&mut self, log: &ReplicaLog, known: OperationIndex) -> CommittedParkedSet {
         let revision = revision(log);
         let mut set = revision.map(|_| log.state().committed_parked());
         let beyond = set.as_mut().filter(|set| set.last() > known);

@@ -1,6 +1,6 @@
 //! Entries that have left memory and are read back from disk for the feed.
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
 use super::{BATCH_BYTES_MAX, Step};
@@ -9,7 +9,7 @@ use super::{BATCH_BYTES_MAX, Step};
 pub(super) struct ReadBack {
     is_reading: bool,
     /// Entries that were read and not used yet.
-    entries: Vec<Entry>,
+    entries: Vec<LogEntry>,
 }
 
 impl ReadBack {
@@ -27,7 +27,7 @@ impl ReadBack {
     }
 
     /// Ends the pending read, and adds its entries to those of earlier reads.
-    pub(super) fn finish(&mut self, entries: Vec<Entry>) {
+    pub(super) fn finish(&mut self, entries: Vec<LogEntry>) {
         self.is_reading = false;
         self.entries.extend(entries);
     }
@@ -36,7 +36,7 @@ impl ReadBack {
         self.entries.clear();
     }
 
-    pub(super) fn entry(&self, index: LogIndex) -> Option<&Entry> {
+    pub(super) fn entry(&self, index: LogIndex) -> Option<&LogEntry> {
         self.entries.iter().find(|entry| entry.log_index == index)
     }
 
@@ -47,7 +47,7 @@ impl ReadBack {
         operation: OperationIndex,
         mut after: LogIndex,
         mut through: LogIndex,
-    ) -> Result<&Entry, LogIndex> {
+    ) -> Result<&LogEntry, LogIndex> {
         for entry in &self.entries {
             if entry.operation_index < operation {
                 after = after.max(entry.log_index);
@@ -62,7 +62,7 @@ impl ReadBack {
 
     /// Removes the entries for one message if they begin with this entry, and otherwise drops all. A read is limited by the bytes on disk,
     /// where the operations of a submission take much less space than in a message.
-    pub(super) fn take_from(&mut self, first: LogIndex) -> Option<Vec<Entry>> {
+    pub(super) fn take_from(&mut self, first: LogIndex) -> Option<Vec<LogEntry>> {
         if self.entries.first().is_none_or(|entry| entry.log_index != first) {
             self.entries.clear();
             return None;
@@ -79,8 +79,8 @@ impl ReadBack {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{Envelope, Submitter};
-    use raftlog_application::entry::{Operations, Payload, Submission};
+    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
+    use raftlog_application::entry::{Payload, Submission, SubmissionOperations};
     use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
@@ -89,8 +89,9 @@ mod tests {
 
     #[test]
     fn submissions_that_are_small_on_disk_take_several_messages() {
-        let operations = Operations::new(&vec![(Envelope::default(), "x".into()); 1_024]).unwrap();
-        let submitter = Submitter::new("c".repeat(400).into()).unwrap();
+        let operations =
+            SubmissionOperations::new(&vec![(OperationEnvelope::default(), "x".into()); 1_024]).unwrap();
+        let submitter = SubmitterIdentity::new("c".repeat(400).into()).unwrap();
         let payload = Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)));
         let entry = |at| ReplicatedState::default().next_entry(LogIndex(at), Term(1), payload.clone());
         let mut read_back = ReadBack::default();

@@ -1,6 +1,6 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
-use raftlog_application::entry::Entry;
+use raftlog_application::entry::LogEntry;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
@@ -258,7 +258,7 @@ fn entry_with<'a>(
     operation: OperationIndex,
     view: View<'a>,
     read_back: &'a ReadBack,
-) -> Result<Option<&'a Entry>, LogIndex> {
+) -> Result<Option<&'a LogEntry>, LogIndex> {
     let base = view.log.base();
     if operation <= base.operation_index {
         let found = read_back.search(operation, view.start.position.index, base.position.index);
@@ -282,7 +282,7 @@ fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -
 }
 
 /// The position of an operation of that entry.
-fn position_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
+fn position_in(entry: &LogEntry, index: OperationIndex) -> Option<OperationPosition> {
     let mut operations = Vec::new();
     LogOperation::extend_from(&mut operations, entry);
     operations

@@ -3,7 +3,7 @@
 //! The base is the oldest intact snapshot that covers all compacted entries. The log then still reaches back far enough if the newer
 //! snapshot turns out to be corrupt.
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::LogIndex;
@@ -64,7 +64,7 @@ pub(super) fn find(
 pub(super) fn find_later(
     disk: &mut dyn Disk,
     snapshots: &Snapshots,
-    log: &mut Log,
+    log: &mut ReplicaLog,
     supports: Supports,
 ) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
     let Some(newest) = snapshots.newest() else {

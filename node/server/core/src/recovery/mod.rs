@@ -5,10 +5,10 @@ mod base;
 mod new_cluster;
 mod replay;
 
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::Entry;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::LogEntry;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::session::Sessions;
+use raftlog_application::session::SessionTable;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::Supports;
@@ -36,7 +36,7 @@ pub(super) const REPLACE: &str = "check the disk; if you can lose the operations
 
 /// The contents of a member's disk.
 pub(super) struct Recovered {
-    pub(super) log: Log,
+    pub(super) log: ReplicaLog,
     pub(super) hard_state: HardState,
     /// See [`Store::history_start`].
     pub(super) history_start: Base,
@@ -65,7 +65,7 @@ impl Recovered {
     ) -> Self {
         let replicated_state = initial_replicated_state(bootstrap, bounds);
         Self {
-            log: Log::new(replicated_state.clone(), bounds.recent_bytes_max),
+            log: ReplicaLog::new(replicated_state.clone(), bounds.recent_bytes_max),
             hard_state: HardState::default(),
             history_start: Base::default(),
             was_listed: false,
@@ -127,7 +127,7 @@ pub(super) fn read(
     } = settings;
     let directory = disk.directory();
     let owner = identity.log_owner().get();
-    let compacted = Wal::<Entry>::compacted_through_of(disk, owner)?;
+    let compacted = Wal::<LogEntry>::compacted_through_of(disk, owner)?;
     let first_from = (retain_all != Some(false) && compacted > LogIndex(0)).then_some(compacted);
     let (mut snapshots, corruptions) = Snapshots::open_keeping_first(disk, first_from)?;
     let retain_all = retain_all == Some(true);
@@ -139,7 +139,7 @@ pub(super) fn read(
                 initial_replicated_state(bootstrap, bounds),
             )
         });
-    let log = Log::after_snapshot(base, replicated_state.clone(), bounds.recent_bytes_max);
+    let log = ReplicaLog::after_snapshot(base, replicated_state.clone(), bounds.recent_bytes_max);
     let mut replay = Replay::new(identity.member, log, log_budget.log_size(base.index), compacted);
     let options = WalOptions {
         reserved_bytes_max: bounds.uncommitted_bytes_max as u64,
@@ -182,7 +182,7 @@ pub(super) fn read(
     if let Some((position, replicated_state)) = base::find_later(disk, &store.snapshots, &mut log, supports)?
     {
         appends = appends.max(base::discard_log(disk, &mut store, position)?);
-        log = Log::after_snapshot(position, replicated_state.clone(), bounds.recent_bytes_max);
+        log = ReplicaLog::after_snapshot(position, replicated_state.clone(), bounds.recent_bytes_max);
         base_replicated_state = replicated_state;
         log_size.reset(position.index);
     }
@@ -212,7 +212,7 @@ pub(super) fn read(
 /// The replicated state of a cluster's empty log.
 fn initial_replicated_state(bootstrap: Configuration, bounds: Bounds) -> ReplicatedState {
     ReplicatedState {
-        sessions: Sessions::with_limit(bounds.sessions_max),
+        sessions: SessionTable::with_limit(bounds.sessions_max),
         ..ReplicatedState::new(bootstrap)
     }
 }

@@ -4,8 +4,8 @@
 //! records after the base count only once the log has reached the base's own entry.
 
 use anyhow::{anyhow, bail};
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::Entry;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::LogEntry;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::message::LogPosition;
@@ -17,7 +17,7 @@ use crate::log_size::LogSize;
 pub(super) struct Replay {
     member: MemberId,
     base: LogPosition,
-    pub(super) log: Log,
+    pub(super) log: ReplicaLog,
     /// The records read so far belong to a log that holds the base's entry.
     pub(super) has_base_entry: bool,
     /// Why the base's own record, or the first record after it, does not match the base. It may belong to a diverged log whose beginning
@@ -30,7 +30,7 @@ pub(super) struct Replay {
 
 impl Replay {
     /// The log on disk begins after `compacted`. Up to there, it held the entries that the snapshots cover.
-    pub(super) fn new(member: MemberId, log: Log, log_size: LogSize, compacted: LogIndex) -> Self {
+    pub(super) fn new(member: MemberId, log: ReplicaLog, log_size: LogSize, compacted: LogIndex) -> Self {
         let base = log.base().position;
         Self {
             member,
@@ -45,7 +45,7 @@ impl Replay {
     }
 
     /// Takes the next part of the log on disk. On an error the storage adds the file and the offset.
-    pub(super) fn visit(&mut self, visit: Visit<Entry>) -> anyhow::Result<()> {
+    pub(super) fn visit(&mut self, visit: Visit<LogEntry>) -> anyhow::Result<()> {
         match visit {
             Visit::State(bytes) => {
                 self.hard_state =
@@ -97,7 +97,7 @@ impl Replay {
         Ok(())
     }
 
-    fn compare_with_base(&mut self, entry: &Entry) {
+    fn compare_with_base(&mut self, entry: &LogEntry) {
         let base = self.log.base();
         let ours = (entry.operation_index, entry.running_hash);
         let theirs = (base.operation_index, base.running_hash);
@@ -110,7 +110,7 @@ impl Replay {
         });
     }
 
-    fn append(&mut self, entry: Entry) -> anyhow::Result<()> {
+    fn append(&mut self, entry: LogEntry) -> anyhow::Result<()> {
         if !self.has_base_entry || self.mismatch.is_some() {
             return Ok(());
         }
@@ -145,8 +145,8 @@ mod tests {
 
     use super::*;
 
-    fn entry(log_index: u64, term: u64) -> Entry {
-        Entry {
+    fn entry(log_index: u64, term: u64) -> LogEntry {
+        LogEntry {
             log_index: LogIndex(log_index),
             term: Term(term),
             operation_index: OperationIndex(0),
@@ -155,14 +155,14 @@ mod tests {
         }
     }
 
-    fn with_wrong_hash(log_index: u64, term: u64) -> Visit<Entry> {
-        Visit::Record(Entry {
+    fn with_wrong_hash(log_index: u64, term: u64) -> Visit<LogEntry> {
+        Visit::Record(LogEntry {
             running_hash: 1,
             ..entry(log_index, term)
         })
     }
 
-    fn state(commit: u64) -> Visit<Entry> {
+    fn state(commit: u64) -> Visit<LogEntry> {
         let mut bytes = Vec::new();
         HardState {
             term: Term(3),
@@ -179,7 +179,7 @@ mod tests {
             index: LogIndex(base),
             term: if base > 0 { Term(2) } else { Term(0) },
         };
-        let log = Log::after_snapshot(position, ReplicatedState::default(), 0);
+        let log = ReplicaLog::after_snapshot(position, ReplicatedState::default(), 0);
         Replay::new(
             MemberId::new(1).unwrap(),
             log,
@@ -191,7 +191,7 @@ mod tests {
     struct Case {
         name: &'static str,
         compacted: LogIndex,
-        visits: Vec<Vec<Visit<Entry>>>,
+        visits: Vec<Vec<Visit<LogEntry>>>,
         has_base_entry: bool,
         last: u64,
         is_mismatch: bool,
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn inconsistent_records_are_refused() {
-        let cases: [(&str, Vec<Visit<Entry>>, bool); 7] = [
+        let cases: [(&str, Vec<Visit<LogEntry>>, bool); 7] = [
             (
                 "valid log",
                 vec![state(0), Visit::Record(entry(1, 1)), Visit::Record(entry(2, 3))],

@@ -1,7 +1,7 @@
 //! Keeps a member that retains all operations from installing a snapshot that would leave a gap in them. Such a member would count
 //! towards a majority for operations that it does not have.
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::Manifest;
@@ -31,7 +31,7 @@ pub(crate) enum Verdict {
 }
 
 impl Gate {
-    pub(crate) fn verdict(self, raft: &Replica, manifest: &Manifest) -> Verdict {
+    pub(crate) fn verdict(self, raft: &RaftReplica, manifest: &Manifest) -> Verdict {
         let position = contents::position(manifest);
         let Self::Replicator {
             kept_through,

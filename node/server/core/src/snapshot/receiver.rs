@@ -6,8 +6,8 @@
 
 use anyhow::bail;
 use bytes::Bytes;
-use raftlog_application::Replica;
-use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_application::RaftReplica;
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
 use raftlog_raft::RoleName;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
@@ -48,7 +48,7 @@ enum Stage {
     Saving,
     /// The snapshot is on disk. `decoder` has the first `bytes` of its replicated state.
     ReadingReplicatedState {
-        decoder: Box<Decoder>,
+        decoder: Box<ReplicatedStateDecoder>,
         bytes: u64,
         is_reading: bool,
     },
@@ -94,7 +94,7 @@ impl SnapshotReceiver {
     }
 
     /// Whether this member has refused a snapshot that would leave a gap, and has got no further since.
-    pub(crate) fn has_refused_gap(&self, raft: &Replica) -> bool {
+    pub(crate) fn has_refused_gap(&self, raft: &RaftReplica) -> bool {
         self.gap_after == Some(raft.commit())
     }
 
@@ -104,7 +104,7 @@ impl SnapshotReceiver {
         now: MonotonicTime,
         message: InstallSnapshot,
         gate: Gate,
-        raft: &mut Replica,
+        raft: &mut RaftReplica,
         snapshots: &mut Snapshots,
     ) -> Vec<Step> {
         let InstallSnapshot { from, term, part, .. } = message;
@@ -135,7 +135,7 @@ impl SnapshotReceiver {
         from: MemberId,
         manifest: Manifest,
         gate: Gate,
-        raft: &Replica,
+        raft: &RaftReplica,
         snapshots: &mut Snapshots,
     ) -> Option<SnapshotAnswer> {
         let refused = |why: String| Some(SnapshotAnswer::Refused(why));
@@ -206,7 +206,7 @@ impl SnapshotReceiver {
         &mut self,
         now: MonotonicTime,
         gate: Gate,
-        raft: &mut Replica,
+        raft: &mut RaftReplica,
         snapshots: &mut Snapshots,
     ) -> Option<Step> {
         let incoming = self.incoming.as_mut()?;
@@ -247,7 +247,7 @@ impl SnapshotReceiver {
     pub(crate) fn poll(
         &mut self,
         now: MonotonicTime,
-        raft: &Replica,
+        raft: &RaftReplica,
         snapshots: &mut Snapshots,
     ) -> Option<Step> {
         let incoming = self.incoming.as_ref()?;
@@ -269,7 +269,7 @@ impl SnapshotReceiver {
     }
 
     /// The truncation of the log is on disk.
-    fn save(&mut self, raft: &Replica, snapshots: &mut Snapshots) -> Option<Step> {
+    fn save(&mut self, raft: &RaftReplica, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_mut()?;
         if !raft.accepts_snapshot(incoming.manifest.index) {
             return self.abandon(snapshots);
@@ -300,7 +300,7 @@ impl SnapshotReceiver {
             }
             SnapshotEvent::Saved(index) if *index == incoming.manifest.index => {
                 incoming.stage = Stage::ReadingReplicatedState {
-                    decoder: Box::new(Decoder::new(*index)),
+                    decoder: Box::new(ReplicatedStateDecoder::new(*index)),
                     bytes: 0,
                     is_reading: false,
                 };
@@ -358,7 +358,7 @@ impl SnapshotReceiver {
                 Err(why) => Some(unusable(snapshots, manifest, &why.to_string())),
             };
         }
-        let decoder = std::mem::replace(decoder.as_mut(), Decoder::new(manifest.index));
+        let decoder = std::mem::replace(decoder.as_mut(), ReplicatedStateDecoder::new(manifest.index));
         match replicated_state::decoded(manifest, decoder, supports) {
             Ok(replicated_state) => {
                 let Incoming { from, manifest, .. } = self.incoming.take()?;
@@ -371,7 +371,7 @@ impl SnapshotReceiver {
 }
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
-fn check(manifest: &Manifest, contents: &Contents, raft: &Replica) -> anyhow::Result<()> {
+fn check(manifest: &Manifest, contents: &Contents, raft: &RaftReplica) -> anyhow::Result<()> {
     let log = raft.log();
     let last = manifest.index;
     let position = contents.position;

@@ -1,7 +1,7 @@
 //! Reads the replicated state out of a snapshot.
 
-use raftlog_application::codec::DecodeError;
-use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_application::codec::LogDecodeError;
+use raftlog_application::replicated_state::{ReplicatedState, ReplicatedStateDecoder};
 use raftlog_raft::feature::{Supports, Unsupported};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 use raftlog_storage::{Disk, OpenError};
@@ -31,7 +31,7 @@ pub(crate) fn unsupported(directory: &str, why: Unsupported) -> OpenError {
 /// The replicated state of a snapshot. `decoder` has received all its data after the replicator's state.
 pub(crate) fn decoded(
     manifest: &Manifest,
-    decoder: Decoder,
+    decoder: ReplicatedStateDecoder,
     supports: Supports,
 ) -> Result<ReplicatedState, ReplicatedStateError> {
     let position = Contents::of(manifest)?.position;
@@ -39,7 +39,7 @@ pub(crate) fn decoded(
     let replicated_state = match decoder.finish() {
         Ok(replicated_state) => replicated_state,
         Err(error) => {
-            if let DecodeError::FeatureLevel(level) = error {
+            if let LogDecodeError::FeatureLevel(level) = error {
                 check_level(level)?;
             }
             return Err(ReplicatedStateError::Corrupt(format!(
@@ -83,7 +83,7 @@ pub(crate) fn read(
     let mut offset = Contents::of(manifest)
         .map_err(|why| corrupt(why.to_string()))?
         .state_bytes;
-    let mut decoder = Decoder::new(manifest.index);
+    let mut decoder = ReplicatedStateDecoder::new(manifest.index);
     while offset < manifest.whole.bytes {
         let data = snapshots.read_now(disk, manifest.index, offset)?;
         assert!(
@@ -130,7 +130,7 @@ mod tests {
                 origin: origin(),
             };
             let manifest = manifest(contents, bytes.len() as u64);
-            let mut decoder = Decoder::new(manifest.index);
+            let mut decoder = ReplicatedStateDecoder::new(manifest.index);
             decoder.push(bytes.clone().into());
             let decoded = decoded(&manifest, decoder, Supports::default());
             assert_eq!(decoded.is_ok(), accepted, "{index}");

@@ -6,7 +6,7 @@ use raftlog_raft::ids::LogIndex;
 
 use super::node::proposal;
 use super::pair::{Pair, pair_config, raft, take_snapshot};
-use crate::{Input, NodeConfig, Request, SnapshotPolicy};
+use crate::{Input, NodeConfig, ProposalBatch, SnapshotPolicy};
 
 /// Bytes between two snapshots of the leader. Its log is nearly full at two and a half times that.
 const EVERY_BYTES: u64 = 1 << 20;
@@ -46,7 +46,7 @@ fn take_two_snapshots(pair: &mut Pair) -> LogIndex {
         for id in 0..3 {
             let id = 10_000 * u64::from(byte) + id;
             let operation = proposal(id, vec![0; 100 << 10]);
-            pair.leader.handle(Input::Submit(Request::of([operation])));
+            pair.leader.handle(Input::Submit(ProposalBatch::of([operation])));
         }
         pair.leader.run(Duration::ZERO);
         take_snapshot(&mut pair.leader, byte).index
@@ -94,7 +94,7 @@ fn log_is_kept_for_a_member_only_within_its_budget() {
         assert!(bytes < 3 * EVERY_BYTES, "{bytes}");
         id += 1;
         let operation = proposal(id, vec![0; 100 << 10]);
-        pair.leader.handle(Input::Submit(Request::of([operation])));
+        pair.leader.handle(Input::Submit(ProposalBatch::of([operation])));
         pair.leader.run(Duration::ZERO);
         assert!(
             pair.leader.responses[&id].is_ok(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pod::Pod;
-use crate::{Refusal, SnapshotPolicy};
+use crate::{ProposalRejection, SnapshotPolicy};
 use raftlog_raft::ids::OperationIndex;
 
 fn every_bytes(bytes: u64) -> SnapshotPolicy {
@@ -20,7 +20,7 @@ fn full_log_refuses_operations_until_the_replicator_executes() {
     let refused = (0..100)
         .map(|_| pod.submit(vec![0; 100 << 10], None))
         .find_map(Result::err);
-    assert_eq!(refused, Some(Refusal::LogFull));
+    assert_eq!(refused, Some(ProposalRejection::LogFull));
     let kept = pod.status().kept;
     assert!(kept.log_full);
     assert_eq!(
@@ -76,7 +76,7 @@ fn log_full_of_sessions_accepts_the_first_operation() {
     };
     let mut pod = Pod::with_policy(policy, 10);
     let refused = (0..1_000).map(|_| pod.open_session()).find_map(Result::err);
-    assert_eq!(refused, Some(Refusal::LogFull));
+    assert_eq!(refused, Some(ProposalRejection::LogFull));
     assert!(!pod.status().kept.log_full);
     pod.submit_many(1);
     pod.node.run(Duration::from_secs(1));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::table::{Change as GroupChange, Changes, Group};
+use raftlog_application::table::{ReplicatedTableDelta, TableGroup, TableGroupChange};
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
@@ -27,14 +27,17 @@ pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
 }
 
 /// Replaces a group by one of this many values of 50,000 bytes.
-pub(super) fn setting(name: &str, values: u8) -> Arc<Changes> {
-    let group: Group = (0..values)
+pub(super) fn setting(name: &str, values: u8) -> Arc<ReplicatedTableDelta> {
+    let group: TableGroup = (0..values)
         .map(|key| (vec![key].into(), vec![key; 50_000].into()))
         .collect();
-    Arc::new(Changes(vec![GroupChange::replacing(&name.into(), &group)]))
+    Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+        &name.into(),
+        &group,
+    )]))
 }
 
-pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+pub(super) fn checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
     FromReplicator::Checkpoint(EpochCheckpoint {
         epoch,
         changes,
@@ -42,7 +45,7 @@ pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     })
 }
 
-pub(super) fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+pub(super) fn last_checkpoint(epoch: u64, changes: Arc<ReplicatedTableDelta>) -> FromReplicator {
     FromReplicator::Checkpoint(EpochCheckpoint {
         epoch,
         changes,
@@ -332,8 +335,11 @@ fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consu
 #[test]
 fn time_of_the_log_is_sent_ten_times_a_second_only_while_a_consumer_has_a_delay() {
     let mut pod = Pod::in_epoch(config(1));
-    let group = Group::from([("d".into(), vec![1; 8].into())]);
-    let delayed = Arc::new(Changes(vec![GroupChange::replacing(&"a".into(), &group)]));
+    let group = TableGroup::from([("d".into(), vec![1; 8].into())]);
+    let delayed = Arc::new(ReplicatedTableDelta(vec![TableGroupChange::replacing(
+        &"a".into(),
+        &group,
+    )]));
     for (changes, reports) in [(delayed, 20), (setting("a", 1), 0)] {
         pod.send(checkpoint(1, changes));
         pod.told_with_times();

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_application::parked::{ParkedOperationState, ParkedSet};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::ParkedSetReport;
 
 use super::node::{ExecuteOn, TestNode, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, Input, ReplicatorEvent, ReplicatorProgress, Request, ToReplicator};
+use crate::{FromReplicator, Input, ProposalBatch, ReplicatorEvent, ReplicatorProgress, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(execute_on: ExecuteOn) -> TestNode {
@@ -145,20 +145,20 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
         (entries(node) - before, mark(node), parking_messages(node).pop())
     };
     assert_eq!(
-        report(&mut node, (0, 1), OperationState::GivenUp),
+        report(&mut node, (0, 1), ParkedOperationState::GivenUp),
         (0, 0, None),
         "an earlier epoch"
     );
     assert_eq!(
-        report(&mut node, (1, 2), OperationState::GivenUp),
+        report(&mut node, (1, 2), ParkedOperationState::GivenUp),
         (1, 3, Some((1, 1, 2)))
     );
     assert_eq!(
-        report(&mut node, (1, 3), OperationState::GivenUp),
+        report(&mut node, (1, 3), ParkedOperationState::GivenUp),
         (0, 3, Some((1, 1, 3)))
     );
     assert_eq!(
-        report(&mut node, (1, 4), OperationState::Dropped),
+        report(&mut node, (1, 4), ParkedOperationState::Dropped),
         (1, 3, Some((0, 1, 4)))
     );
 }
@@ -169,7 +169,7 @@ fn marks_are_rare_on_a_full_disk() {
     let term = Some(node.status().term.0);
     execute(&mut node, 1, term);
     node.disk.limit_to(node.disk.used_bytes());
-    node.handle(Input::Submit(Request::of(
+    node.handle(Input::Submit(ProposalBatch::of(
         (4..8).map(|id| proposal(id, vec![7; 1 << 20])),
     )));
     node.run(Duration::from_secs(1));

@@ -6,7 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 
 use super::follower::Follower;
 use super::node::{ExecuteOn, TestNode, empty_disk, proposal};
-use crate::{Input, Query, ReplicatorEvent, Request};
+use crate::{Input, ProposalBatch, Query, ReplicatorEvent};
 
 #[test]
 fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
@@ -74,7 +74,7 @@ fn leader_reports_the_commit_index_that_it_is_asked_for_at_once() {
     node.connect_replicator(ExecuteOn::EveryNode);
     node.submit(1..=1);
     for id in [2, 3] {
-        node.handle(Input::Submit(Request::of([proposal(id, "op")])));
+        node.handle(Input::Submit(ProposalBatch::of([proposal(id, "op")])));
         node.run(Duration::ZERO);
     }
     node.to_replicator.clear();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftlog_application::consensus::{AppendEntries, Body, Log, Message};
-use raftlog_application::entry::{Entry, Operation, Payload};
+use raftlog_application::consensus::{ReplicaAppendEntries, ReplicaLog, ReplicaMessage, ReplicaMessageBody};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
@@ -17,7 +17,7 @@ use crate::{Input, Status, ToReplicator};
 pub(super) struct Follower {
     pub(super) node: TestNode,
     /// The leader's log.
-    log: Log,
+    log: ReplicaLog,
 }
 
 /// Nodes 2 and 3.
@@ -43,7 +43,7 @@ pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> Input {
 impl Follower {
     fn new(node: TestNode, bootstrap: Vec<Member>) -> Self {
         let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), bootstrap));
-        let log = Log::new(replicated_state, 1 << 20);
+        let log = ReplicaLog::new(replicated_state, 1 << 20);
         Self { node, log }
     }
 
@@ -96,8 +96,8 @@ impl Follower {
         self.send(LogPosition::default(), first, LogIndex(1));
     }
 
-    fn send(&mut self, previous: LogPosition, entry: Entry, commit: LogIndex) {
-        let append = AppendEntries {
+    fn send(&mut self, previous: LogPosition, entry: LogEntry, commit: LogIndex) {
+        let append = ReplicaAppendEntries {
             previous,
             commit,
             round: entry.log_index.0,
@@ -107,12 +107,12 @@ impl Follower {
             read_answers: Vec::new(),
             previous_hash: None,
         };
-        let message = Message {
+        let message = ReplicaMessage {
             from: others()[0].id,
             to: self.node.id(),
             term: Term(1),
             level: FeatureLevel::FIRST,
-            body: Body::AppendEntries(append),
+            body: ReplicaMessageBody::AppendEntries(append),
             attachment: None,
         };
         self.node.handle(Input::Message(message));
@@ -129,7 +129,7 @@ impl Follower {
 
     /// The leader appends and commits an operation.
     pub(super) fn append_operation(&mut self) {
-        let operation = Operation {
+        let operation = PlainOperation {
             data: "op".into(),
             session: None,
         };

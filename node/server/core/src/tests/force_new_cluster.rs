@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{Operation, Payload, SessionStamp};
+use raftlog_application::entry::{Payload, PlainOperation, SessionStamp};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::follower::{Follower, others};
 use super::node::{TestNode, corrupt_end_of_log, empty_disk};
-use crate::{Input, OfflineMember, Proposal, Request, Role, Status};
+use crate::{Input, OfflineMember, Proposal, ProposalBatch, Role, Status};
 
 /// The disk of a member of three, with three operations. It knows the first to be committed.
 fn follower_disk() -> MemoryDisk {
@@ -29,13 +29,13 @@ fn follower_disk() -> MemoryDisk {
     follower.node.disk
 }
 
-fn operation(sequence: u64) -> Operation {
+fn operation(sequence: u64) -> PlainOperation {
     let stamp = SessionStamp {
         client_id: "client".into(),
         sequence,
         acknowledged_through: 0,
     };
-    Operation {
+    PlainOperation {
         data: "op".into(),
         session: Some(stamp),
     }
@@ -51,7 +51,7 @@ fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
     node.run(Duration::from_secs(10));
     assert_eq!(node.stopped, None);
     let proposal = Proposal::plain(7, operation(1));
-    node.handle(Input::Submit(Request::of([proposal])));
+    node.handle(Input::Submit(ProposalBatch::of([proposal])));
     node.run(Duration::from_secs(1));
     let response = node.responses[&7].as_ref();
     let index = response.map_or(OperationIndex(0), |committed| committed.operation_index);

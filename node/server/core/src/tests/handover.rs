@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::consensus::Body;
-use raftlog_application::table::{Changes, Table};
+use raftlog_application::consensus::ReplicaMessageBody;
+use raftlog_application::table::{ReplicatedTable, ReplicatedTableDelta};
 use raftlog_replicate_log::ConsumersControl::{self, Begin, Committed, End, Handover, Load, LogTime};
 
 use super::consumers::{assert_told, at_level_4, checkpoint, groups, last_checkpoint, received, setting};
@@ -87,7 +87,8 @@ impl Pair {
 
     /// Lets time pass, in which the target of a transfer is never asked to campaign.
     fn lose_timeout_now(&mut self, span: Duration) {
-        let is_lost = |input: &Input| matches!(input, Input::Message(it) if it.body == Body::TimeoutNow);
+        let is_lost =
+            |input: &Input| matches!(input, Input::Message(it) if it.body == ReplicaMessageBody::TimeoutNow);
         let end = self.leader.now + span;
         while self.step(end) {
             self.network.retain(|(_, input)| !is_lost(input));
@@ -114,10 +115,10 @@ impl Pod {
 
 /// The message that loads the groups `a` and `b`.
 fn load_of_both() -> ConsumersControl {
-    let mut table = Table::default();
+    let mut table = ReplicatedTable::default();
     table.apply(&setting("a", 1));
     table.apply(&setting("b", 1));
-    Load(Arc::new(Changes(table.groups_after("").collect())))
+    Load(Arc::new(ReplicatedTableDelta(table.groups_after("").collect())))
 }
 
 #[test]

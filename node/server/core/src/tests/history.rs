@@ -19,7 +19,7 @@ use super::pair::raft;
 use super::pod::{Pod, TestReplicator};
 use crate::{
     Bounds, Change, FromReplicator, HistoryState, Input, MembershipChange, NodeConfig, OfflineMember,
-    Refusal, ReplicatorProgress, Request, Role, SnapshotPolicy,
+    ProposalBatch, ProposalRejection, ReplicatorProgress, Role, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
@@ -114,7 +114,9 @@ impl Cluster {
     fn submit(&mut self, operations: u64, bytes: usize) {
         for id in 0..operations {
             let proposal = proposal(id, vec![7; bytes]);
-            self.leader().node.handle(Input::Submit(Request::of([proposal])));
+            self.leader()
+                .node
+                .handle(Input::Submit(ProposalBatch::of([proposal])));
             self.run(STEP * 3);
         }
         self.run(Duration::from_secs(1));
@@ -460,7 +462,7 @@ fn full_disk_of_the_replicator_refuses_submissions() {
             let refusal = pod.submit(b"operation".to_vec(), None).err();
             assert_eq!(
                 refusal,
-                (keeps == Keeps::All && disk_full).then_some(Refusal::DiskFull)
+                (keeps == Keeps::All && disk_full).then_some(ProposalRejection::DiskFull)
             );
         }
     }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::entry::Operation;
+use raftlog_application::entry::PlainOperation;
 use raftlog_planted::Planted;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
@@ -19,10 +19,10 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::open::own_member;
 use crate::{
-    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Proposal,
-    QueryRefusal, QueryResult, Refusal, ReplicatorEvent, ReplicatorPosition, ReplicatorProgress, Request,
-    RequestId, SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
-    TransferRefusal, Transferred,
+    Bounds, CommittedProposal, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Proposal,
+    ProposalBatch, ProposalRejection, QueryRefusal, QueryResult, ReplicatorEvent, ReplicatorPosition,
+    ReplicatorProgress, RequestId, SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
+    ToReplicator, TransferRefusal, Transferred,
 };
 
 pub(super) struct TestNode {
@@ -32,7 +32,7 @@ pub(super) struct TestNode {
     pub(super) to_replicator: Vec<ToReplicator>,
     /// How the node ended streams to its replicator.
     pub(super) stream_ends: Vec<StreamEnd>,
-    pub(super) responses: BTreeMap<RequestId, Result<Committed, Refusal>>,
+    pub(super) responses: BTreeMap<RequestId, Result<CommittedProposal, ProposalRejection>>,
     pub(super) snapshots: BTreeMap<RequestId, Result<TakenSnapshot, SnapshotRefusal>>,
     pub(super) snapshot_data: BTreeMap<RequestId, Option<Bytes>>,
     pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, QueryRefusal>>,
@@ -195,7 +195,7 @@ impl TestNode {
     /// Submits an operation for each of these request IDs.
     pub(super) fn submit(&mut self, ids: RangeInclusive<RequestId>) {
         for id in ids {
-            self.handle(Input::Submit(Request::of([proposal(id, "op")])));
+            self.handle(Input::Submit(ProposalBatch::of([proposal(id, "op")])));
         }
         self.run(Duration::from_millis(10));
     }
@@ -226,7 +226,7 @@ pub(super) enum ExecuteOn {
 }
 
 pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
-    let operation = Operation {
+    let operation = PlainOperation {
         data: data.into(),
         session: None,
     };

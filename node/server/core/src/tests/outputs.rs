@@ -9,8 +9,8 @@ use raftlog_replicate_log::OutputBatch;
 use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through, proposal};
 use super::pair::{Pair, raft};
 use crate::{
-    Change, FromReplicator, Input, MembershipChange, NodeConfig, ReplicatorEvent, ReplicatorProgress,
-    Request, ToReplicator,
+    Change, FromReplicator, Input, MembershipChange, NodeConfig, ProposalBatch, ReplicatorEvent,
+    ReplicatorProgress, ToReplicator,
 };
 
 /// The only voter of its cluster, with one operation.
@@ -108,7 +108,7 @@ fn outputs_wait_for_space_on_the_disk() {
     let mut id = 1;
     while !node.status().disks.full {
         id += 1;
-        node.handle(Input::Submit(Request::of([proposal(id, vec![0; 1 << 20])])));
+        node.handle(Input::Submit(ProposalBatch::of([proposal(id, vec![0; 1 << 20])])));
         node.run(Duration::from_millis(10));
     }
     answer(&mut node, 0, 1);

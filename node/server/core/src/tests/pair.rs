@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_application::Replica;
+use raftlog_application::RaftReplica;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
@@ -22,7 +22,7 @@ use crate::cluster_member::ClusterMember;
 use crate::snapshot::contents::{self, Contents, Origin};
 use crate::store::Store;
 use crate::{
-    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, Request, SnapshotPart,
+    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, ProposalBatch, SnapshotPart,
     SnapshotPolicy, State,
 };
 
@@ -67,7 +67,7 @@ pub(super) fn origin(node: &TestNode) -> Origin {
     }
 }
 
-pub(super) fn raft(node: &TestNode) -> &Replica {
+pub(super) fn raft(node: &TestNode) -> &RaftReplica {
     node.node.raft().expect("the node is a member")
 }
 
@@ -172,7 +172,7 @@ impl Pair {
         for _ in 0..operations {
             self.requests += 1;
             let proposal = proposal(self.requests, vec![7; 100]);
-            self.leader.handle(Input::Submit(Request::of([proposal])));
+            self.leader.handle(Input::Submit(ProposalBatch::of([proposal])));
         }
         self.run(Duration::from_millis(100));
     }

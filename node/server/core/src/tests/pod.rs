@@ -3,7 +3,7 @@
 use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
-use raftlog_application::entry::{Operation, SessionStamp, running_hash};
+use raftlog_application::entry::{PlainOperation, SessionStamp, running_hash};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicate_log::{ConsumersControl, LogOperation};
@@ -12,9 +12,9 @@ use raftlog_storage::{FileName, OpenError};
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Proposal, Refusal, ReplicatorEvent,
-    ReplicatorPosition, ReplicatorStartAction, Request, RequestId, SnapshotChunk, SnapshotPolicy,
-    StateSnapshot, Status, StreamEnd, ToReplicator,
+    CommittedProposal, FromReplicator, Input, NodeConfig, OperationPosition, Proposal, ProposalBatch,
+    ProposalRejection, ReplicatorEvent, ReplicatorPosition, ReplicatorStartAction, RequestId, SnapshotChunk,
+    SnapshotPolicy, StateSnapshot, Status, StreamEnd, ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
@@ -338,9 +338,9 @@ impl Pod {
         &mut self,
         data: Vec<u8>,
         session: Option<SessionStamp>,
-    ) -> Result<Committed, Refusal> {
+    ) -> Result<CommittedProposal, ProposalRejection> {
         let data = data.into();
-        self.propose(Proposal::plain(0, Operation { data, session }))
+        self.propose(Proposal::plain(0, PlainOperation { data, session }))
     }
 
     pub(super) fn submit_many(&mut self, operations: u64) {
@@ -349,18 +349,18 @@ impl Pod {
         }
     }
 
-    pub(super) fn open_session(&mut self) -> Result<Committed, Refusal> {
+    pub(super) fn open_session(&mut self) -> Result<CommittedProposal, ProposalRejection> {
         self.propose(Proposal::open_session(0))
     }
 
-    pub(super) fn propose(&mut self, proposed: Proposal) -> Result<Committed, Refusal> {
+    pub(super) fn propose(&mut self, proposed: Proposal) -> Result<CommittedProposal, ProposalRejection> {
         self.last_request += 1;
         let proposal = Proposal {
             id: self.last_request,
             ..proposed
         };
         self.node.handle(Input::ExecutionAwaited);
-        self.node.handle(Input::Submit(Request::of([proposal])));
+        self.node.handle(Input::Submit(ProposalBatch::of([proposal])));
         self.node.run(Duration::from_millis(1));
         self.settle();
         let response = self.node.responses.remove(&self.last_request);

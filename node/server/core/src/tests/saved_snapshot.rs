@@ -16,8 +16,8 @@ use super::force_new_cluster::FailingDisk;
 use super::node::{TestNode, config, empty_disk, executed_through, waiting_config};
 use super::pod::{Pod, TestReplicator, stamp};
 use crate::{
-    FromReplicator, Input, ReplicatorEvent, ReplicatorProgress, Request, RequestId, Role, SavedSnapshot,
-    SnapshotId, SnapshotRefusal, TakenSnapshot,
+    FromReplicator, Input, ProposalBatch, ReplicatorEvent, ReplicatorProgress, RequestId, Role,
+    SavedSnapshot, SnapshotId, SnapshotRefusal, TakenSnapshot,
 };
 
 const REQUEST: RequestId = 1 << 40;
@@ -116,7 +116,9 @@ fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
     let mut pod = Pod::new(0, 10);
     for id in 1..=2 {
         pod.node
-            .handle(Input::Submit(Request::of([super::node::proposal(id, "op")])));
+            .handle(Input::Submit(ProposalBatch::of([super::node::proposal(
+                id, "op",
+            )])));
         pod.node.run(Duration::from_millis(1));
         pod.settle();
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::entry::{PlainOperation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, empty_disk};
-use crate::{Input, Proposal, Request};
+use crate::{Input, Proposal, ProposalBatch};
 
 /// The session ID depends on the entry, which may have left memory before the response is made.
 #[test]
@@ -16,7 +16,7 @@ fn session_id_does_not_depend_on_entries_in_memory() {
     node.run(Duration::from_secs(10));
     let mut submit = |id, proposed: Proposal| {
         let proposal = Proposal { id, ..proposed };
-        node.handle(Input::Submit(Request::of([proposal])));
+        node.handle(Input::Submit(ProposalBatch::of([proposal])));
         node.run(Duration::from_secs(1));
         node.responses[&id].clone().unwrap()
     };
@@ -26,7 +26,7 @@ fn session_id_does_not_depend_on_entries_in_memory() {
         sequence: 1,
         acknowledged_through: 0,
     };
-    let operation = Operation {
+    let operation = PlainOperation {
         data: "op".into(),
         session: Some(session),
     };

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_application::attributes::Envelope;
-use raftlog_application::entry::Operations;
+use raftlog_application::attributes::OperationEnvelope;
+use raftlog_application::entry::SubmissionOperations;
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, config, empty_disk, proposal};
 use super::pair::{Pair, STATE_BYTES, compact, pair_config, take_snapshot};
 use super::pod::{Pod, TestReplicator};
 use crate::snapshot::contents::Contents;
-use crate::{Input, NodeConfig, Proposal, Request, SnapshotPolicy};
+use crate::{Input, NodeConfig, Proposal, ProposalBatch, SnapshotPolicy};
 
 /// A state whose fourfold size is that of about 190,000 operations of [`thousand`].
 const LARGE: usize = STATE_BYTES;
 
 /// A submission of 1,000 operations, which count about 68 bytes each.
 fn thousand() -> Proposal {
-    let operations = vec![(Envelope::default(), Bytes::from_static(b"x")); 1_000];
+    let operations = vec![(OperationEnvelope::default(), Bytes::from_static(b"x")); 1_000];
     Proposal {
-        operations: Some(Operations::new(&operations).unwrap()),
+        operations: Some(SubmissionOperations::new(&operations).unwrap()),
         ..Proposal::default()
     }
 }
@@ -133,7 +133,7 @@ fn orders_after_installation(learner: SnapshotPolicy) -> [bool; 2] {
     pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
     for thousand in 1..=101 {
         let proposals = (0..1_000).map(|id| proposal(thousand * 10_000 + id, "x"));
-        pair.leader.handle(Input::Submit(Request::of(proposals)));
+        pair.leader.handle(Input::Submit(ProposalBatch::of(proposals)));
         pair.run(Duration::from_millis(10));
     }
     pair.run(Duration::from_secs(2));

@@ -8,7 +8,7 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_time::UnixMicros;
 
 use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through};
-use crate::{FromReplicator, Input, NodeConfig, ReplicatorEvent, ReplicatorProgress, Request};
+use crate::{FromReplicator, Input, NodeConfig, ProposalBatch, ReplicatorEvent, ReplicatorProgress};
 
 const SECOND: u64 = 1_000_000;
 /// The wall clock when [`leader`] returns.
@@ -126,7 +126,7 @@ fn tick_waits_for_space_on_the_disk() {
     let mut id = 1;
     while !node.status().disks.full {
         id += 1;
-        node.handle(Input::Submit(Request::of([super::node::proposal(
+        node.handle(Input::Submit(ProposalBatch::of([super::node::proposal(
             id,
             vec![0; 1 << 20],
         )])));

@@ -15,7 +15,7 @@ use super::pair::{
 };
 use crate::snapshot::contents::Contents;
 use crate::{
-    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, Request,
+    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, ProposalBatch,
     SnapshotAnswer, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
 
@@ -151,7 +151,7 @@ fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
         newest = take_snapshot(&mut pair.leader, byte);
         let first = 5_000 + u64::from(byte) * 10;
         let operations = (first..first + 3).map(|id| proposal(id, "x"));
-        pair.leader.handle(Input::Submit(Request::of(operations)));
+        pair.leader.handle(Input::Submit(ProposalBatch::of(operations)));
         pair.leader.run(Duration::ZERO);
         assert_eq!(raft(&pair.leader).term(), newest.term);
     }

@@ -1,7 +1,7 @@
 //! `ExportConsumers`: the committed table of consumers in pages, for archives. It lacks leases, waits and updates, which no restore
 //! continues, and which an archiver of version 0.3.0 would reject.
 
-use raftlog_application::table::Changes;
+use raftlog_application::table::ReplicatedTableDelta;
 use raftlog_core::{CommittedTable, SnapshotRefusal};
 use raftlog_proto::v1;
 use tokio::sync::oneshot;
@@ -32,7 +32,7 @@ impl ClusterService {
 }
 
 fn page(committed: &CommittedTable, request: &v1::ExportConsumersRequest) -> v1::ExportConsumersResponse {
-    let (Changes(consumers), more) = if request.known_revision >= Some(committed.revision) {
+    let (ReplicatedTableDelta(consumers), more) = if request.known_revision >= Some(committed.revision) {
         Default::default()
     } else {
         let mut table = committed.table.clone();
@@ -41,7 +41,7 @@ fn page(committed: &CommittedTable, request: &v1::ExportConsumersRequest) -> v1:
     };
     let encoded = consumers.into_iter().map(|consumer| {
         let mut encoded = Vec::new();
-        Changes(vec![consumer]).encode(&mut encoded);
+        ReplicatedTableDelta(vec![consumer]).encode(&mut encoded);
         encoded.into()
     });
     v1::ExportConsumersResponse {
@@ -55,25 +55,25 @@ fn page(committed: &CommittedTable, request: &v1::ExportConsumersRequest) -> v1:
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::table::{Change, Group, Table};
+    use raftlog_application::table::{ReplicatedTable, TableGroup, TableGroupChange};
     use raftlog_raft::ids::{ClusterId, OperationIndex};
 
     use super::*;
 
     #[test]
     fn pages_have_the_whole_table_unless_its_revision_is_known() {
-        let group: Group = (0..15)
+        let group: TableGroup = (0..15)
             .map(|key| (vec![key].into(), vec![key; 60_000].into()))
             .collect();
-        let groups = ["a", "b", "c", "d"].map(|name| Change::replacing(&name.into(), &group));
+        let groups = ["a", "b", "c", "d"].map(|name| TableGroupChange::replacing(&name.into(), &group));
         let mut committed = CommittedTable {
             cluster: ClusterId::new(1).unwrap(),
-            table: Table::default(),
+            table: ReplicatedTable::default(),
             revision: 4,
             commit_index: OperationIndex(9),
         };
-        committed.table.apply(&Changes(groups.into()));
-        let mut exported = Table::default();
+        committed.table.apply(&ReplicatedTableDelta(groups.into()));
+        let mut exported = ReplicatedTable::default();
         for (known_revision, after, expected) in [
             (None, "", (3, true)),
             (Some(3), "c", (1, false)),
@@ -89,7 +89,7 @@ mod tests {
             );
             assert_eq!((page.consumers.len(), page.more), expected);
             for mut consumer in page.consumers {
-                exported.apply(&Changes::decode(&mut consumer).unwrap());
+                exported.apply(&ReplicatedTableDelta::decode(&mut consumer).unwrap());
             }
         }
         assert!(exported == committed.table);

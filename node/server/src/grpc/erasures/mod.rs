@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftlog_access::{CallerIdentity, Permission, audit_erasure};
-use raftlog_application::entry::Operations;
+use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::Leader;
 use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
@@ -212,7 +212,8 @@ impl ErasureService {
     ) -> Result<OperationIndex, Status> {
         let (envelope, data) = erasure.encode();
         let selection = raftlog_text::escape_unicode_controls(&String::from_utf8_lossy(&data)).into_owned();
-        let operations = Operations::new(&[(envelope, data)]).map_err(|why| invalid(why.to_string()))?;
+        let operations =
+            SubmissionOperations::new(&[(envelope, data)]).map_err(|why| invalid(why.to_string()))?;
         let service = self.operations.clone();
         let origin = origin.clone();
         // A task of its own, so that a client cannot avoid the audit line by hanging up.

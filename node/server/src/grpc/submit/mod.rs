@@ -15,7 +15,7 @@ mod single;
 pub(crate) mod stream;
 
 use raftlog_access::{Permission, PrefixAccessLimits};
-use raftlog_application::entry::Operations;
+use raftlog_application::entry::SubmissionOperations;
 use raftlog_core::{Leader, Proposal};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::AppendRequest;
@@ -143,7 +143,7 @@ impl OperationsService {
     /// On the leader, appends operations with a reserved subject, which the node has made of a client's request of that many bytes.
     pub(crate) async fn append_internal(
         &self,
-        operations: Operations,
+        operations: SubmissionOperations,
         bytes: usize,
         origin: &RequestOrigin,
     ) -> Result<OperationIndex, Status> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use raftlog_application::session::owner;
-use raftlog_core::{Proposal, Refusal, Request, StreamId};
+use raftlog_core::{Proposal, ProposalBatch, ProposalRejection, ProposalStreamId};
 use raftlog_trace::TraceContext;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -48,7 +48,7 @@ impl<'a> AppendPermit<'a> {
             && let Some(owner) = permit.owner()
         {
             if service.guard.session_owners().is_foreign(client_id, &owner) {
-                return Err(permit.rejected(Refusal::ForeignSession));
+                return Err(permit.rejected(ProposalRejection::ForeignSession));
             }
             permit.claim = Some(owner::claim(client_id, &owner));
         }
@@ -61,12 +61,12 @@ impl<'a> AppendPermit<'a> {
         &self,
         proposals: RequestProposals,
         reservation: MemoryReservation,
-    ) -> Result<Result<ProposalResults, Refusal>, Status> {
+    ) -> Result<Result<ProposalResults, ProposalRejection>, Status> {
         if proposals.is_empty() {
             return Ok(Ok(ProposalResults::new()));
         }
         let (sender, responses) = oneshot::channel();
-        let request = Request {
+        let request = ProposalBatch {
             proposals,
             stream: None,
             needs_attributes: C::NEEDS_ATTRIBUTES,
@@ -83,13 +83,13 @@ impl<'a> AppendPermit<'a> {
         }
         let responses = until(deadline, responses).await.ok_or_else(C::timed_out)?;
         // The outcome of a proposal in progress is unknown once the core has ended.
-        Ok(responses.map_err(|_| Refusal::LeadershipLost))
+        Ok(responses.map_err(|_| ProposalRejection::LeadershipLost))
     }
 
     /// Passes the next proposals of a stream, with that many bytes, to the core, as soon as the limit for all streams allows.
     pub(super) async fn submit_in_stream(
         &self,
-        stream: StreamId,
+        stream: ProposalStreamId,
         proposals: RequestProposals,
         bytes: usize,
         recipient: ProposalResultSender,
@@ -99,7 +99,7 @@ impl<'a> AppendPermit<'a> {
             .limits
             .reserve_for_stream(proposals.len(), bytes)
             .await;
-        let request = Request {
+        let request = ProposalBatch {
             proposals,
             stream: Some(stream),
             needs_attributes: false,
@@ -111,7 +111,7 @@ impl<'a> AppendPermit<'a> {
     /// Marks the proposals with their client. The core compares it with the owner of the session.
     fn stamp(
         &self,
-        mut request: Request,
+        mut request: ProposalBatch,
         reservation: MemoryReservation,
         recipient: ProposalResultSender,
     ) -> SubmitCommand {
@@ -143,9 +143,9 @@ impl<'a> AppendPermit<'a> {
     }
 
     /// The error for a rejected operation. The use of another client's session gets an audit line.
-    pub(super) fn rejected(&self, rejected: Refusal) -> Status {
+    pub(super) fn rejected(&self, rejected: ProposalRejection) -> Status {
         let Self { service, origin, .. } = self;
-        if rejected == Refusal::LogFull {
+        if rejected == ProposalRejection::LogFull {
             let replicator = &service.core.published().replicator;
             let failure = rejection::execution_failure(&service.config.replicator_name, replicator);
             // The error of an executor may quote the operation of another client.
@@ -155,7 +155,7 @@ impl<'a> AppendPermit<'a> {
         let intruder = origin
             .identity
             .as_ref()
-            .filter(|_| rejected == Refusal::ForeignSession);
+            .filter(|_| rejected == ProposalRejection::ForeignSession);
         let status = rejection::proposal(rejected);
         if let Some(identity) = intruder {
             service

@@ -1,7 +1,7 @@
 //! `SubmitClientRequest` and `OpenSession`: a single proposal each. If this node has just lost leadership, they follow the new leader.
 
 use raftlog_access::PrefixAccessLimits;
-use raftlog_core::{Committed, Proposal, Refusal};
+use raftlog_core::{CommittedProposal, Proposal, ProposalRejection};
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -42,7 +42,7 @@ impl SubmitRpc for v1::SubmitClientRequestRequest {
             permit.submit::<Self>([Proposal::plain(PLACEHOLDER_ID, operation)].into(), reservation);
         let committed = match responses.await?.and_then(single_result) {
             Ok(committed) => committed,
-            Err(Refusal::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
+            Err(ProposalRejection::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
                 // The reservation has ended with the core's response.
                 let reservation = service.limits.try_reserve(1, self.operation.len());
                 let _reservation = reservation.ok_or_else(rejection::backpressure)?;
@@ -110,7 +110,7 @@ impl SubmitRpc for v1::OpenSessionRequest {
                 permit.reserve_session(&client_id);
                 Ok(v1::OpenSessionResponse { client_id })
             }
-            Err(Refusal::NotLeader { leader: Some(leader) }) if !permit.origin.is_forwarded => {
+            Err(ProposalRejection::NotLeader { leader: Some(leader) }) if !permit.origin.is_forwarded => {
                 permit.service.forward(self, &leader, permit.origin).await
             }
             Err(rejected) => Err(rejection::proposal(rejected)),
@@ -125,6 +125,6 @@ impl SubmitRpc for v1::OpenSessionRequest {
     }
 }
 
-fn single_result(mut responses: ProposalResults) -> Result<Committed, Refusal> {
+fn single_result(mut responses: ProposalResults) -> Result<CommittedProposal, ProposalRejection> {
     responses.pop().expect("each proposal has an answer")
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftlog_application::entry::{Entry, Operation, Payload};
+use raftlog_application::entry::{LogEntry, Payload, PlainOperation};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{
     Append, Disk, DiskErrorKind, FileDisk, Op, OpenError, Recovery, Visit, Wal, WalEvent, WalOptions,
@@ -23,10 +23,10 @@ fn options() -> WalOptions {
     }
 }
 
-fn entry(log_index: u64) -> Entry {
+fn entry(log_index: u64) -> LogEntry {
     let data = Bytes::from(format!("operation-{log_index}").repeat(100));
-    let payload = Payload::Operation(Operation { data, session: None });
-    Entry {
+    let payload = Payload::Operation(PlainOperation { data, session: None });
+    LogEntry {
         log_index: LogIndex(log_index),
         term: Term(1),
         operation_index: OperationIndex(log_index),
@@ -35,7 +35,7 @@ fn entry(log_index: u64) -> Entry {
     }
 }
 
-type Opened = (FileDisk, Wal<Entry>, Recovery, Vec<Visit<Entry>>);
+type Opened = (FileDisk, Wal<LogEntry>, Recovery, Vec<Visit<LogEntry>>);
 
 fn open(directory: &Path) -> Result<Opened, OpenError> {
     let mut disk = FileDisk::open(directory)?;
@@ -47,7 +47,7 @@ fn open(directory: &Path) -> Result<Opened, OpenError> {
     Ok((disk, wal, recovery, visits))
 }
 
-fn drive(wal: &mut Wal<Entry>, disk: &mut FileDisk) -> Vec<WalEvent<Entry>> {
+fn drive(wal: &mut Wal<LogEntry>, disk: &mut FileDisk) -> Vec<WalEvent<LogEntry>> {
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
@@ -89,8 +89,8 @@ fn refusal(directory: &Path) -> String {
     line
 }
 
-fn records(visits: &[Visit<Entry>]) -> Vec<u64> {
-    let index = |visit: &Visit<Entry>| match visit {
+fn records(visits: &[Visit<LogEntry>]) -> Vec<u64> {
+    let index = |visit: &Visit<LogEntry>| match visit {
         Visit::Record(entry) => entry.log_index.0,
         other => panic!("{other:?} was never appended"),
     };
@@ -227,7 +227,7 @@ fn other_versions_and_owners_are_refused() {
         owner: 8,
         ..options()
     };
-    let line = Wal::<Entry>::open(&mut disk, other, &mut |_| Ok(()))
+    let line = Wal::<LogEntry>::open(&mut disk, other, &mut |_| Ok(()))
         .unwrap_err()
         .to_string();
     assert!(
@@ -252,7 +252,7 @@ fn other_versions_and_owners_are_refused() {
 fn error_of_the_visitor_is_reported_with_the_position() {
     let directory = with_log(3);
     let mut disk = FileDisk::open(directory.path()).unwrap();
-    let refused = Wal::<Entry>::open(&mut disk, options(), &mut |visit| match visit {
+    let refused = Wal::<LogEntry>::open(&mut disk, options(), &mut |visit| match visit {
         Visit::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".into()),
         _ => Ok(()),
     });
@@ -337,7 +337,7 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
         assert_eq!(recovery.last_index, index.0);
         assert_eq!(visits.len() as u64, index.0 - recovery.compacted_through);
         for _ in 0..20 {
-            let records: Vec<Entry> = (index.0 + 1..=index.0 + 200).map(entry).collect();
+            let records: Vec<LogEntry> = (index.0 + 1..=index.0 + 200).map(entry).collect();
             index += 200;
             wal.append(Append {
                 records,
@@ -348,7 +348,7 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
         }
         assert_eq!(wal.first_index(), index - 199);
         wal.read(1, index - 199, index, usize::MAX);
-        let read: Vec<Entry> = (index.0 - 199..=index.0).map(entry).collect();
+        let read: Vec<LogEntry> = (index.0 - 199..=index.0).map(entry).collect();
         assert_eq!(
             drive(&mut wal, &mut disk),
             [WalEvent::Read { id: 1, records: read }]

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftlog_application::attributes::Attributes;
+use raftlog_application::attributes::OperationAttributes;
 use raftlog_replicate_log::LogOperation;
 use serde::Serialize;
 
@@ -48,7 +48,7 @@ struct DeadLetterAttributes<'a> {
 }
 
 impl<'a> DeadLetterAttributes<'a> {
-    fn of(attributes: &'a Attributes) -> Self {
+    fn of(attributes: &'a OperationAttributes) -> Self {
         Self {
             subject: attributes.envelope.subject(),
             headers: attributes.envelope.headers().collect(),
@@ -180,7 +180,7 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::attributes::{Envelope, Submitter};
+    use raftlog_application::attributes::{OperationEnvelope, SubmitterIdentity};
     use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_time::UnixMicros;
     use serde_json::Value;
@@ -243,10 +243,10 @@ mod tests {
             serde_json::json!({"index": 4, "term": 7, "attempts": 2, "error": error, "operation": "eHh4"});
         assert_eq!(letter, expected);
 
-        let attributes = Attributes {
-            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+        let attributes = OperationAttributes {
+            envelope: OperationEnvelope::new("orders/42", [("type", "paid")]).unwrap(),
             time: UnixMicros(1_000_002),
-            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            submitter: SubmitterIdentity::new("cn:billing".into()).unwrap(),
             continues: true,
             hash: 1,
         };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use raftlog_application::attributes::Attributes;
+use raftlog_application::attributes::OperationAttributes;
 use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, DeliveryEndpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicate_log::{LogOperation, QueryRejectionKind};
@@ -436,7 +436,10 @@ impl<E: DeliveryEndpoint> DeliveryExecutor<E> {
 }
 
 fn batch_bytes(operation: &LogOperation) -> usize {
-    let field_bytes = operation.attributes.as_ref().map_or(0, Attributes::weight);
+    let field_bytes = operation
+        .attributes
+        .as_ref()
+        .map_or(0, OperationAttributes::weight);
     raftlog_delivery::batch_bytes(operation.data.len(), field_bytes)
 }
 

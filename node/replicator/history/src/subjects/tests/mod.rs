@@ -5,7 +5,7 @@ mod lifetimes;
 mod list;
 mod reader;
 
-use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{OperationAttributes, OperationEnvelope};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicate_log::LogOperation;
 use raftlog_time::UnixMicros;
@@ -22,11 +22,11 @@ fn append(log: &mut Vec<LogOperation>, subject: &str, random: &mut ChaCha8Rng) {
         term: Term(1),
         running_hash: random.random(),
         data: "x".into(),
-        attributes: Some(Attributes {
-            envelope: Envelope::new(subject, []).unwrap(),
+        attributes: Some(OperationAttributes {
+            envelope: OperationEnvelope::new(subject, []).unwrap(),
             hash: random.random_range(1..u64::MAX),
             time: UnixMicros(1_800_000_000_000_000 + 1_000 * log.len() as u64),
-            ..Attributes::default()
+            ..OperationAttributes::default()
         }),
         is_erased: false,
     });

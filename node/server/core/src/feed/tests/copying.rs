@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_replicate_log::LogOperation;
@@ -17,7 +17,7 @@ use crate::feed::{Feed, HistoryView, Step, View};
 
 struct Copier {
     feed: Feed,
-    log: Log,
+    log: ReplicaLog,
     target: OperationIndex,
     now: MonotonicTime,
     /// The indexes of all operations that the replicator was sent.

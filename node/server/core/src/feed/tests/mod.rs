@@ -5,8 +5,8 @@ mod feeding;
 mod leading;
 mod start;
 
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::{Operation, Payload};
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::{Payload, PlainOperation};
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
@@ -16,8 +16,8 @@ use super::{Feed, Step, View};
 use crate::api::{OperationPosition, ReplicatorPosition};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
-fn log(operations: u64) -> Log {
-    let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+fn log(operations: u64) -> ReplicaLog {
+    let mut log = ReplicaLog::new(ReplicatedState::default(), 1 << 20);
     push(&mut log, 1, Payload::Noop);
     for _ in 0..operations {
         push(&mut log, 1, operation("op"));
@@ -26,19 +26,19 @@ fn log(operations: u64) -> Log {
 }
 
 fn operation(data: impl Into<bytes::Bytes>) -> Payload {
-    Payload::Operation(Operation {
+    Payload::Operation(PlainOperation {
         data: data.into(),
         session: None,
     })
 }
 
-fn push(log: &mut Log, term: u64, payload: Payload) {
+fn push(log: &mut ReplicaLog, term: u64, payload: Payload) {
     let index = log.last().index + 1;
     log.push(log.replicated_state().next_entry(index, Term(term), payload));
 }
 
 /// The whole log is on disk, and this many operations are committed.
-fn view(log: &Log, committed: OperationIndex) -> View<'_> {
+fn view(log: &ReplicaLog, committed: OperationIndex) -> View<'_> {
     let commit = if committed == OperationIndex(0) {
         0
     } else {
@@ -60,7 +60,7 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
 }
 
 /// The position of an operation in the log; the default for 0.
-fn operation_at(log: &Log, index: OperationIndex) -> OperationPosition {
+fn operation_at(log: &ReplicaLog, index: OperationIndex) -> OperationPosition {
     let entry = log.log_index_of(index).and_then(|at| log.entry(at));
     entry.map_or(OperationPosition::default(), |entry| OperationPosition {
         index,
@@ -118,7 +118,7 @@ fn connected(position: ReplicatorPosition) -> Feed {
 }
 
 /// A feed whose replicator has sent its position, and its first steps.
-fn started(position: ReplicatorPosition, log: &Log, committed: OperationIndex) -> (Feed, Vec<Step>) {
+fn started(position: ReplicatorPosition, log: &ReplicaLog, committed: OperationIndex) -> (Feed, Vec<Step>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));
     (feed, steps)

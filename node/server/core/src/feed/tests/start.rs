@@ -1,7 +1,7 @@
 //! The operation after which a replicator continues.
 
 use bytes::Bytes;
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 
@@ -16,7 +16,7 @@ use crate::feed::{Step, View};
 use crate::snapshot::{Contents, Origin};
 
 /// The contents of a snapshot up to this operation.
-fn contents(log: &Log, index: u64) -> Contents {
+fn contents(log: &ReplicaLog, index: u64) -> Contents {
     Contents {
         position: operation_at(log, OperationIndex(index)),
         state_bytes: 4,
@@ -28,7 +28,7 @@ fn contents(log: &Log, index: u64) -> Contents {
 }
 
 /// All operations are committed, and there is a snapshot up to this operation.
-fn view_with_snapshot(log: &Log, index: u64) -> View<'_> {
+fn view_with_snapshot(log: &ReplicaLog, index: u64) -> View<'_> {
     View {
         snapshot: Some((
             log.log_index_of(OperationIndex(index)).unwrap(),
@@ -190,7 +190,7 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
 #[test]
 fn entries_read_for_comparison_are_not_fed() {
     let whole = log(5);
-    let mut evicted = Log::new(ReplicatedState::default(), 1);
+    let mut evicted = ReplicaLog::new(ReplicatedState::default(), 1);
     for index in 1..=whole.last().index.0 {
         evicted.push(whole.entry(LogIndex(index)).unwrap().clone());
     }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_application::consensus::Log;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
@@ -77,7 +77,11 @@ impl StateCopies {
     }
 
     /// Removes the copies up to a committed entry, and returns the last of them whose entry was not truncated (Raft 5.3).
-    pub(super) fn take(&mut self, through: LogIndex, log: &Log) -> Option<(LogIndex, ReplicatedState)> {
+    pub(super) fn take(
+        &mut self,
+        through: LogIndex,
+        log: &ReplicaLog,
+    ) -> Option<(LogIndex, ReplicatedState)> {
         std::iter::from_fn(|| self.0.pop_front_if(|(at, _)| at.index <= through))
             .filter(|(at, _)| log.term_at(at.index) == Some(at.term))
             .map(|(at, state)| (at.index, state))
@@ -87,21 +91,21 @@ impl StateCopies {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_application::entry::{Operation, Payload};
+    use raftlog_application::entry::{Payload, PlainOperation};
     use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;
     use crate::log_size::LogSize;
 
     /// Appends operations up to that index, with a copy after every tenth.
-    fn append(copies: &mut StateCopies, log: &mut Log, through: u64, term: Term, executed: u64) {
+    fn append(copies: &mut StateCopies, log: &mut ReplicaLog, through: u64, term: Term, executed: u64) {
         let interval = SnapshotInterval {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
             size_multiple: 0,
         };
         for index in (log.last().index + 1).through(LogIndex(through)) {
-            let operation = Payload::Operation(Operation {
+            let operation = Payload::Operation(PlainOperation {
                 data: "op".into(),
                 session: None,
             });
@@ -124,7 +128,7 @@ mod tests {
     #[test]
     fn copies_stay_near_the_executed_operation() {
         let mut copies = StateCopies::default();
-        let mut log = Log::new(ReplicatedState::default(), 0);
+        let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 200, Term(1), 55);
         assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([50, 60, 70, 80]));
         assert_eq!(copies.take(LogIndex(49), &log), None);
@@ -138,7 +142,7 @@ mod tests {
     #[test]
     fn many_sessions_are_copied_once_before_a_snapshot_is_due() {
         let mut copies = StateCopies::default();
-        let mut log = Log::new(ReplicatedState::default(), 0);
+        let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         for index in (1..=200).map(LogIndex) {
             log.push(
                 log.replicated_state()
@@ -154,7 +158,7 @@ mod tests {
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
         let mut copies = StateCopies::default();
-        let mut log = Log::new(ReplicatedState::default(), 0);
+        let mut log = ReplicaLog::new(ReplicatedState::default(), 0);
         append(&mut copies, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));
         append(&mut copies, &mut log, 25, Term(2), 0);

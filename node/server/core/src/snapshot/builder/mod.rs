@@ -15,11 +15,11 @@ mod writer;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftlog_application::consensus::Log;
-use raftlog_application::entry::Entry;
-use raftlog_application::keys::Keys;
+use raftlog_application::consensus::ReplicaLog;
+use raftlog_application::entry::LogEntry;
+use raftlog_application::keys::IdempotencyKeyTable;
 use raftlog_application::replicated_state::ReplicatedState;
-use raftlog_application::table::Table;
+use raftlog_application::table::ReplicatedTable;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
@@ -278,7 +278,7 @@ impl SnapshotBuilder {
     }
 
     /// Takes the entries of a [`Step::Read`] from `log`.
-    pub(crate) fn entries_read(&mut self, entries: &[Entry], log: &Log) {
+    pub(crate) fn entries_read(&mut self, entries: &[LogEntry], log: &ReplicaLog) {
         let first = self.reading_from.take();
         assert!(
             !entries.is_empty() || first != Some(self.applied_through + 1),
@@ -294,7 +294,8 @@ impl SnapshotBuilder {
                 self.applied_through + 1,
                 "entries are read in order"
             );
-            self.replicated_state.follow(entry, log.replicated_state());
+            self.replicated_state
+                .apply_permanently(entry, log.replicated_state());
             self.applied_through = entry.log_index;
         }
     }
@@ -464,8 +465,16 @@ impl SnapshotBuilder {
             return Err(why);
         }
         let state = &mut self.replicated_state;
-        plant!(self.planted, KeysNotInSnapshot, state.keys = Keys::default());
-        plant!(self.planted, TableNotInSnapshot, state.table = Table::default());
+        plant!(
+            self.planted,
+            KeysNotInSnapshot,
+            state.keys = IdempotencyKeyTable::default()
+        );
+        plant!(
+            self.planted,
+            TableNotInSnapshot,
+            state.table = ReplicatedTable::default()
+        );
         plant!(self.planted, OutputsNotInSnapshot, state.outputs = 0);
         plant!(
             self.planted,

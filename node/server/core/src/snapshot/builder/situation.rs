@@ -1,7 +1,7 @@
 //! The state of the log and of the replicator, from which the builder decides when a snapshot is due and where it ends.
 
-use raftlog_application::Replica;
-use raftlog_application::consensus::Log;
+use raftlog_application::RaftReplica;
+use raftlog_application::consensus::ReplicaLog;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use crate::api::OperationPosition;
@@ -10,7 +10,7 @@ use crate::log_size::LogSize;
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Situation<'a> {
-    pub(crate) log: &'a Log,
+    pub(crate) log: &'a ReplicaLog,
     pub(crate) log_size: &'a LogSize,
     /// The last entry that is both committed and on this node's disk.
     pub(crate) committed: LogIndex,
@@ -29,7 +29,7 @@ pub(crate) struct Situation<'a> {
 }
 
 /// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
-pub(crate) fn whole_submissions(log: &Log, executed: OperationIndex) -> OperationIndex {
+pub(crate) fn whole_submissions(log: &ReplicaLog, executed: OperationIndex) -> OperationIndex {
     match log.log_index_of(executed) {
         Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
         _ => executed,
@@ -38,7 +38,7 @@ pub(crate) fn whole_submissions(log: &Log, executed: OperationIndex) -> Operatio
 
 impl<'a> Situation<'a> {
     /// The situation of a member whose replicator has durably executed that far. Nothing hastens or delays the next snapshot.
-    pub(crate) fn of(raft: &'a Replica, log_size: &'a LogSize, executed: Option<OperationIndex>) -> Self {
+    pub(crate) fn of(raft: &'a RaftReplica, log_size: &'a LogSize, executed: Option<OperationIndex>) -> Self {
         Self {
             log: raft.log(),
             log_size,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
-use raftlog_application::replicated_state::{EncodeProgress, ReplicatedState};
+use raftlog_application::replicated_state::{ReplicatedState, StateEncodeProgress};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Refused, Snapshots};
@@ -26,7 +26,7 @@ pub(super) struct SnapshotWriter {
     state_received: u64,
     /// The last chunk and its offset, while the disk's queue has no space for it. The replicator waits meanwhile.
     held: Option<(u64, Bytes)>,
-    encoded: EncodeProgress,
+    encoded: StateEncodeProgress,
     /// An encoded piece of the replicated state that is not in the disk's queue yet.
     piece: Vec<u8>,
     /// Offset of that piece in the snapshot.
@@ -43,7 +43,7 @@ impl SnapshotWriter {
             contents,
             state_received: 0,
             held: None,
-            encoded: EncodeProgress::default(),
+            encoded: StateEncodeProgress::default(),
             piece: Vec::new(),
             offset: contents.state_bytes,
             is_finished: false,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_access::CallerIdentity;
-use raftlog_application::attributes::{Envelope, check_subject};
-use raftlog_application::entry::{InvalidOperations, OPERATIONS_MAX, Operations, SessionStamp};
+use raftlog_application::attributes::{OperationEnvelope, check_subject};
+use raftlog_application::entry::{InvalidOperations, OPERATIONS_MAX, SessionStamp, SubmissionOperations};
 use raftlog_application::proposal::CONDITIONS_MAX;
-use raftlog_core::{Condition, Proposal};
+use raftlog_core::{AppendCondition, Proposal};
 use raftlog_proto::{APPEND_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SUBMISSIONS_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
@@ -72,7 +72,7 @@ pub(crate) struct SubmissionValidator<'a> {
     /// The scope of the client's idempotency keys. It is computed when the first key needs it.
     scope: Option<String>,
     /// The operations of the current submission.
-    parts: Vec<(Envelope, Bytes)>,
+    parts: Vec<(OperationEnvelope, Bytes)>,
 }
 
 impl<'a> SubmissionValidator<'a> {
@@ -133,7 +133,7 @@ impl<'a> SubmissionValidator<'a> {
         Err(invalid(why))
     }
 
-    fn operations(&mut self, operations: Vec<v1::NewOperation>) -> Result<Operations, Status> {
+    fn operations(&mut self, operations: Vec<v1::NewOperation>) -> Result<SubmissionOperations, Status> {
         let count = operations.len();
         if !(1..=OPERATIONS_MAX).contains(&count) {
             return Err(invalid(format!(
@@ -155,7 +155,7 @@ impl<'a> SubmissionValidator<'a> {
                 )));
             }
             let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
-            let envelope = Envelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
+            let envelope = OperationEnvelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
             // Only a plain operation keeps its own buffer in the log. `SubmissionOperations::new` copies all others into their encoding.
             let is_plain = count == 1 && envelope.is_empty();
             let data = if is_plain {
@@ -165,11 +165,11 @@ impl<'a> SubmissionValidator<'a> {
             };
             self.parts.push((envelope, data));
         }
-        Operations::new(&self.parts).map_err(|why| invalid(why.to_string()))
+        SubmissionOperations::new(&self.parts).map_err(|why| invalid(why.to_string()))
     }
 }
 
-fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<Condition>, Status> {
+fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<AppendCondition>, Status> {
     let count = conditions.len();
     if count > CONDITIONS_MAX {
         return Err(invalid(format!(
@@ -185,7 +185,7 @@ fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<Condition>, Status> 
         check_subject(&condition.subject)
             .map_err(|why| invalid(format!("condition {number} of the submission is invalid: {why}")))?;
     }
-    let conditions = conditions.into_iter().map(|condition| Condition {
+    let conditions = conditions.into_iter().map(|condition| AppendCondition {
         subject: condition.subject,
         unchanged_since: OperationIndex(condition.unchanged_since),
     });

@@ -1,8 +1,8 @@
 //! The hashes that stand for idempotency keys. Logs and snapshots store them, so the formulas must not change.
 
 use raftlog_access::CallerIdentity;
-use raftlog_application::entry::Operations;
-use raftlog_application::keys::{Digest, KeyStamp};
+use raftlog_application::entry::SubmissionOperations;
+use raftlog_application::keys::{IdempotencyKeyStamp, KeyDigest};
 
 use ring::digest::{Context, SHA256};
 
@@ -14,8 +14,8 @@ pub(super) fn scope(identity: Option<&CallerIdentity>) -> String {
 }
 
 /// The stamp of a submission with this key.
-pub(super) fn stamp(scope: &str, key: &str, operations: &Operations) -> KeyStamp {
-    KeyStamp {
+pub(super) fn stamp(scope: &str, key: &str, operations: &SubmissionOperations) -> IdempotencyKeyStamp {
+    IdempotencyKeyStamp {
         key: digest(&[
             &(scope.len() as u64).to_le_bytes(),
             scope.as_bytes(),
@@ -26,31 +26,35 @@ pub(super) fn stamp(scope: &str, key: &str, operations: &Operations) -> KeyStamp
 }
 
 /// The hash of data, subjects and headers.
-pub(super) fn content(operations: &Operations) -> Digest {
+pub(super) fn content(operations: &SubmissionOperations) -> KeyDigest {
     // The data of a plain operation could equal the encoding of other operations.
     digest(&[&[operations.is_plain().into()], operations.as_bytes()])
 }
 
 /// The first 128 bits of SHA-256.
-fn digest(parts: &[&[u8]]) -> Digest {
+fn digest(parts: &[&[u8]]) -> KeyDigest {
     let mut context = Context::new(&SHA256);
     for part in parts {
         context.update(part);
     }
     let hash = context.finish();
     let (words, _) = hash.as_ref().as_chunks();
-    Digest([words[0], words[1]].map(u64::from_le_bytes))
+    KeyDigest([words[0], words[1]].map(u64::from_le_bytes))
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftlog_application::attributes::Envelope;
+    use raftlog_application::attributes::OperationEnvelope;
 
     use super::*;
 
-    fn operation(subject: &str, data: &[u8]) -> Operations {
-        Operations::new(&[(Envelope::new(subject, []).unwrap(), Bytes::copy_from_slice(data))]).unwrap()
+    fn operation(subject: &str, data: &[u8]) -> SubmissionOperations {
+        SubmissionOperations::new(&[(
+            OperationEnvelope::new(subject, []).unwrap(),
+            Bytes::copy_from_slice(data),
+        )])
+        .unwrap()
     }
 
     #[test]

@@ -7,8 +7,8 @@ mod execution;
 mod key;
 
 use raftlog_access::PrefixAccessLimits;
-use raftlog_application::attributes::{FEW_HEADERS_MAX, HEADERS_MAX};
-use raftlog_core::Refusal;
+use raftlog_application::attributes::{HEADERS_MAX, LEGACY_HEADERS_MAX};
+use raftlog_core::ProposalRejection;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::feature::FeatureLevel;
@@ -52,7 +52,7 @@ impl SubmitRpc for v1::AppendRequest {
     fn level(&self) -> Option<FeatureLevel> {
         let has_many_headers = |submission: &v1::AppendSubmission| {
             let mut counts = submission.operations.iter().map(|it| it.headers.len());
-            counts.any(|count| count > FEW_HEADERS_MAX && count <= HEADERS_MAX)
+            counts.any(|count| count > LEGACY_HEADERS_MAX && count <= HEADERS_MAX)
         };
         if self.submissions.iter().all(has_many_headers) {
             Some(FeatureLevel::MORE_HEADERS)
@@ -136,13 +136,13 @@ impl SubmitRpc for v1::AppendRequest {
 }
 
 /// Fails if the core has rejected the request as a whole.
-fn unless_all_rejected(results: ProposalResults) -> Result<ProposalResults, Refusal> {
+fn unless_all_rejected(results: ProposalResults) -> Result<ProposalResults, ProposalRejection> {
     match results.first() {
         Some(
             first @ Err(
-                rejected @ (Refusal::NotLeader { .. }
-                | Refusal::FeatureUnavailable(..)
-                | Refusal::ForeignSession),
+                rejected @ (ProposalRejection::NotLeader { .. }
+                | ProposalRejection::FeatureUnavailable(..)
+                | ProposalRejection::ForeignSession),
             ),
         ) if results.iter().all(|result| result == first) => Err(rejected.clone()),
         _ => Ok(results),

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use raftlog_application::entry::Operation;
-use raftlog_core::{Input, Proposal, Refusal, StreamId};
+use raftlog_application::entry::PlainOperation;
+use raftlog_core::{Input, Proposal, ProposalRejection, ProposalStreamId};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{OperationIndex, Term};
 use tokio::sync::{Semaphore, mpsc};
@@ -160,7 +160,7 @@ async fn wait_without_reading<T>(
 /// Tells the core that the stream is closed, however it ends.
 struct StreamCloseGuard {
     core: NodeCoreHandle,
-    stream: StreamId,
+    stream: ProposalStreamId,
 }
 
 impl Drop for StreamCloseGuard {
@@ -205,7 +205,7 @@ impl SubmitStreamParser {
     pub(crate) fn take(
         &mut self,
         request: v1::SubmitStreamRequest,
-    ) -> Result<impl Iterator<Item = Result<Operation, Status>>, Status> {
+    ) -> Result<impl Iterator<Item = Result<PlainOperation, Status>>, Status> {
         without_header(&request)?;
         let bytes: usize = request.operations.iter().map(bytes::Bytes::len).sum();
         if bytes > MESSAGE_OPERATION_BYTES_MAX {
@@ -285,7 +285,7 @@ impl LeaderSubmitStream<'_> {
         // The core has ended if responses are missing.
         let is_complete = self.window.available_permits() == WINDOW_OPERATIONS as usize;
         if !is_complete {
-            return Err(rejection::proposal(Refusal::LeadershipLost));
+            return Err(rejection::proposal(ProposalRejection::LeadershipLost));
         }
         Ok(())
     }

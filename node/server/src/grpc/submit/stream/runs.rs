@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_core::{Committed, Refusal};
+use raftlog_core::{CommittedProposal, ProposalRejection};
 use raftlog_proto::v1::IndexRun;
 use raftlog_raft::ids::{OperationIndex, Term};
 
@@ -29,7 +29,7 @@ pub(crate) struct OrderedStreamResults {
     /// The term of the last result.
     pub(crate) term: Term,
     /// The rejection of the operation that follows those in `runs`. The results after it are left out.
-    pub(crate) failed: Option<Refusal>,
+    pub(crate) failed: Option<ProposalRejection>,
 }
 
 impl ResultReorderBuffer {
@@ -78,7 +78,7 @@ impl OrderedStreamResults {
         }
     }
 
-    fn add(&mut self, committed: &Committed) {
+    fn add(&mut self, committed: &CommittedProposal) {
         let index = committed.operation_index;
         self.highest = self.highest.max(index);
         self.term = committed.term;
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     fn committed(position: u64, index: u64) -> SubmitStreamResults {
-        let result = Ok(Committed {
+        let result = Ok(CommittedProposal {
             operation_index: OperationIndex(index),
             log_index: LogIndex(index),
             term: Term(2),
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 is missing");
         reorder.insert(SubmitStreamResults {
             position: 3,
-            results: smallvec::smallvec![Err(Refusal::LeadershipLost)],
+            results: smallvec::smallvec![Err(ProposalRejection::LeadershipLost)],
         });
         assert_eq!(reorder.committed_from(&ready), [run(10, 3)], "3 has failed");
         let ready = reorder.take_ready();
@@ -195,14 +195,14 @@ mod tests {
     fn results_end_at_the_first_failure() {
         let mut reorder = ResultReorderBuffer::default();
         let mut batch = committed(0, 1);
-        batch.results.push(Err(Refusal::DiskFull));
+        batch.results.push(Err(ProposalRejection::DiskFull));
         batch.results.extend(committed(2, 2).results);
         reorder.insert(batch);
         reorder.insert(committed(3, 3));
         let ready = reorder.take_ready();
         assert_eq!(
             (ready.runs, ready.failed),
-            (vec![run(1, 1)], Some(Refusal::DiskFull))
+            (vec![run(1, 1)], Some(ProposalRejection::DiskFull))
         );
     }
 }

@@ -1,8 +1,8 @@
-//! Idempotency keys that the replicated table has forgotten by age, and that may be younger than the time of the log says.
+//! Idempotency keys that the replicated table has forgotten by age, and that may be younger than the log time says.
 //!
 //! When that time jumps ahead, every member forgets keys early: that is a rule of the replicated state. But only the leader decides whether
-//! a submission is a repeat. So each member *spares* such keys: it keeps them in memory, until it has known them for their whole life by
-//! its monotonic clock.
+//! a submission is a duplicate. So each member *retains* such keys: it keeps them in memory, until it has known them for their whole life
+//! by its monotonic clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,42 +10,47 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::MonotonicTime;
 
-use crate::keys::{Digest, KEY_AGE_MAX, KeyUse, Keys};
+use crate::keys::{IdempotencyKeyTable, IdempotencyKeyUse, KEY_AGE_MAX, KeyDigest};
 
-/// The commit index is noted at most this often, which bounds the notes to 1,441.
-const NOTE_INTERVAL: Duration = Duration::from_mins(1);
+/// The commit index is sampled at most this often, which limits the samples to 1,441.
+const SAMPLE_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The spared keys of one member. They were used before all keys of the table. The spared keys and the table together stay within the
+/// The retained keys of one member. They were used before all keys of the table. The retained keys and the table together stay within the
 /// table's limit. A snapshot does not contain them: a restart finds only those again that are forgotten while the log is replayed.
 #[derive(Debug, Default)]
-pub(crate) struct SparedKeys {
+pub(crate) struct RetainedIdempotencyKeys {
     /// The latest use of each key.
-    uses: BTreeMap<Digest, KeyUse>,
+    uses: BTreeMap<KeyDigest, IdempotencyKeyUse>,
     /// All of `uses`, and those that they have replaced, in the order of the log.
-    order: VecDeque<(OperationIndex, Digest)>,
+    order: VecDeque<(OperationIndex, KeyDigest)>,
     /// Commit indexes after `aged`, and when this member knew them.
     commits: VecDeque<(OperationIndex, MonotonicTime)>,
     /// This member has known the operations up to here for the whole life of a key.
     aged: OperationIndex,
 }
 
-impl SparedKeys {
+impl RetainedIdempotencyKeys {
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
 
-    pub(crate) fn get(&self, key: Digest) -> Option<&KeyUse> {
+    pub(crate) fn get(&self, key: KeyDigest) -> Option<&IdempotencyKeyUse> {
         self.uses.get(&key)
     }
 
-    /// Whether this member has not known the key for its whole life yet. This matters only for a key that has expired by the time of the
-    /// log. Such a key still marks a repeat if it is young, and also alive by the slowest clock: see `LogState::key_use`.
-    pub(crate) fn is_young(&self, used: &KeyUse) -> bool {
+    /// Whether this member has not known the key for its whole life yet. This matters only for a key that has expired by the log time. Such
+    /// a key still marks a duplicate if it is young, and also alive by the slowest clock: see `ReplicaLogState::key_use`.
+    pub(crate) fn is_young(&self, used: &IdempotencyKeyUse) -> bool {
         used.first > self.aged
     }
 
     /// Takes the keys that `table` has just forgotten. `limit` is that of the table.
-    pub(crate) fn applied(&mut self, forgotten: &[KeyUse], table: &Keys, limit: usize) {
+    pub(crate) fn applied(
+        &mut self,
+        forgotten: &[IdempotencyKeyUse],
+        table: &IdempotencyKeyTable,
+        limit: usize,
+    ) {
         let capacity = limit.saturating_sub(table.len());
         let aged = self.aged;
         for used in forgotten.iter().filter(|used| capacity > 0 && used.first > aged) {
@@ -60,7 +65,7 @@ impl SparedKeys {
     }
 
     /// The log was truncated to the operation `last`. Drops the keys that are gone, and those that are in `table` again.
-    pub(crate) fn reverted(&mut self, last: OperationIndex, table: &Keys) {
+    pub(crate) fn reverted(&mut self, last: OperationIndex, table: &IdempotencyKeyTable) {
         let end = table.first_index().unwrap_or(last + 1);
         while let Some(newest) = self.order.pop_back_if(|(first, _)| *first >= end) {
             self.remove(newest);
@@ -70,7 +75,7 @@ impl SparedKeys {
     /// Notes the last committed operation, and drops the keys whose life is over.
     pub(crate) fn age(&mut self, now: MonotonicTime, commit: OperationIndex) {
         let last = self.commits.back();
-        if last.is_none_or(|&(index, at)| commit > index && now - at >= NOTE_INTERVAL) {
+        if last.is_none_or(|&(index, at)| commit > index && now - at >= SAMPLE_INTERVAL) {
             self.commits.push_back((commit, now));
         }
         while let Some((aged, _)) = self.commits.pop_front_if(|(_, at)| now - *at >= KEY_AGE_MAX) {
@@ -81,7 +86,7 @@ impl SparedKeys {
         }
     }
 
-    fn remove(&mut self, (first, key): (OperationIndex, Digest)) {
+    fn remove(&mut self, (first, key): (OperationIndex, KeyDigest)) {
         if self.uses.get(&key).is_some_and(|used| used.first == first) {
             self.uses.remove(&key);
         }
@@ -93,21 +98,21 @@ mod tests {
     use raftlog_time::UnixMicros;
 
     use super::*;
-    use crate::keys::KeyStamp;
+    use crate::keys::IdempotencyKeyStamp;
 
     const LIMIT: usize = 3;
     const DAY: u64 = 86_400_000_000;
 
-    /// A table and its spared keys. Key N is used by operation N.
+    /// A table and its retained keys. Key N is used by operation N.
     #[derive(Default)]
-    struct Both(Keys, SparedKeys);
+    struct KeyTableFixture(IdempotencyKeyTable, RetainedIdempotencyKeys);
 
-    impl Both {
-        fn append(&mut self, key: u64, day: u64) -> crate::keys::Undo {
-            let used = KeyUse {
-                stamp: KeyStamp {
-                    key: Digest([key, 0]),
-                    content: Digest([0, 0]),
+    impl KeyTableFixture {
+        fn append(&mut self, key: u64, day: u64) -> crate::keys::KeyTableUndo {
+            let used = IdempotencyKeyUse {
+                stamp: IdempotencyKeyStamp {
+                    key: KeyDigest([key, 0]),
+                    content: KeyDigest([0, 0]),
                 },
                 first: OperationIndex(key),
                 time: UnixMicros(day * DAY),
@@ -119,7 +124,7 @@ mod tests {
 
         fn known(&self) -> Vec<u64> {
             let is_known = |key: &u64| {
-                let key = Digest([*key, 0]);
+                let key = KeyDigest([*key, 0]);
                 let used = self.0.get(key).or_else(|| self.1.get(key));
                 used.is_some_and(|used| self.1.is_young(used))
             };
@@ -129,7 +134,7 @@ mod tests {
 
     #[test]
     fn spared_keys_give_way_to_new_keys_and_end_after_a_day() {
-        let mut both = Both::default();
+        let mut both = KeyTableFixture::default();
         for (key, day) in [(1, 0), (2, 0), (3, 1), (4, 1)] {
             both.append(key, day);
         }
@@ -143,7 +148,7 @@ mod tests {
 
     #[test]
     fn truncated_keys_are_not_spared() {
-        let mut both = Both::default();
+        let mut both = KeyTableFixture::default();
         let undos = [(1, 0), (2, 1), (3, 2)].map(|(key, day)| both.append(key, day));
         assert_eq!((both.known(), both.1.len()), (vec![1, 2, 3], 2));
         undos[1..].iter().rev().for_each(|undo| both.0.revert(undo));

@@ -1,5 +1,5 @@
 //! A map from sequences to operation indexes that takes little memory. A client that has ended leaves up to
-//! [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) answers behind, and the cluster keeps many sessions.
+//! [`RESPONSES_PER_SESSION_MAX`](super::RESPONSES_PER_SESSION_MAX) responses behind, and the cluster keeps many sessions.
 //!
 //! Consecutive sequences with consecutive indexes form a run. Runs are stored as differences to the run before them:
 //! most take one or two bytes. The highest run, which most operations continue, is not encoded.
@@ -11,7 +11,7 @@ use raftlog_raft::ids::OperationIndex;
 /// Limit on the runs of a block. A change decodes and encodes one block.
 const RUNS_MAX: usize = 64;
 /// Approximate memory of a block apart from its encoded runs: its slot in the list, and 16 bytes of the allocator's overhead.
-const BLOCK_BYTES: usize = size_of::<Block>() + 16;
+const BLOCK_BYTES: usize = size_of::<SequenceRunBlock>() + 16;
 
 /// The bytes to allocate for each encoded run. Most runs take no more.
 const RUN_BYTES_USUAL: usize = 2;
@@ -20,17 +20,17 @@ const FIRST_RUN_BYTES: usize = 8;
 
 /// Sequences in ascending order, with the operation index of each.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Answers {
+pub(crate) struct SessionResponses {
     /// In ascending order. No block is empty.
-    blocks: Vec<Block>,
+    blocks: Vec<SequenceRunBlock>,
     /// A run above all blocks.
-    open: Option<Run>,
+    open: Option<SequenceRun>,
     count: usize,
     bytes: usize,
 }
 
 #[derive(Debug, Clone)]
-struct Block {
+struct SequenceRunBlock {
     /// The lowest sequence.
     first: u64,
     /// The encoded runs.
@@ -38,14 +38,14 @@ struct Block {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Run {
+struct SequenceRun {
     sequence: u64,
     index: OperationIndex,
     /// At least 1.
     count: u64,
 }
 
-impl Answers {
+impl SessionResponses {
     /// Number of sequences.
     pub(crate) fn len(&self) -> usize {
         self.count
@@ -75,7 +75,11 @@ impl Answers {
 
     /// All sequences with their operation indexes, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, OperationIndex)> {
-        let runs = self.blocks.iter().flat_map(Block::runs).chain(self.open);
+        let runs = self
+            .blocks
+            .iter()
+            .flat_map(SequenceRunBlock::runs)
+            .chain(self.open);
         runs.flat_map(|run| (0..run.count).map(move |offset| (run.sequence + offset, run.index + offset)))
     }
 
@@ -84,7 +88,7 @@ impl Answers {
         let mut runs = self
             .blocks
             .iter()
-            .flat_map(Block::runs)
+            .flat_map(SequenceRunBlock::runs)
             .chain(self.open)
             .peekable();
         iter::from_fn(move || {
@@ -110,7 +114,7 @@ impl Answers {
         let highest = self.open.or_else(|| self.blocks.last()?.runs().last());
         self.close();
         if highest.is_none_or(|run| run.last().0 < sequence) {
-            self.open = Some(Run::new(sequence, index));
+            self.open = Some(SequenceRun::new(sequence, index));
             self.count += 1;
             return true;
         }
@@ -121,7 +125,7 @@ impl Answers {
         match next.checked_sub(1).and_then(|previous| runs.get_mut(previous)) {
             Some(run) if run.index_of(sequence).is_some() => return false,
             Some(run) if run.continues_with(sequence, index) => run.count += 1,
-            _ => runs.insert(next, Run::new(sequence, index)),
+            _ => runs.insert(next, SequenceRun::new(sequence, index)),
         }
         self.count += 1;
         self.replace(at, &runs);
@@ -140,9 +144,9 @@ impl Answers {
         let run = *runs.get(position)?;
         let index = run.index_of(sequence)?;
         let before = sequence - run.sequence;
-        let lower = Run { count: before, ..run };
+        let lower = SequenceRun { count: before, ..run };
         let count = run.count - before - 1;
-        let higher = (count > 0).then(|| Run {
+        let higher = (count > 0).then(|| SequenceRun {
             sequence: sequence + 1,
             index: index + 1,
             count,
@@ -196,16 +200,16 @@ impl Answers {
         }
     }
 
-    fn runs_of(&self, at: usize) -> Vec<Run> {
+    fn runs_of(&self, at: usize) -> Vec<SequenceRun> {
         // A run takes at least a byte, and the caller may add a run.
         let bytes = self.blocks.get(at).map_or(0, |block| block.runs.len());
         let mut runs = Vec::with_capacity(bytes.min(RUNS_MAX) + 1);
-        runs.extend(self.blocks.get(at).into_iter().flat_map(Block::runs));
+        runs.extend(self.blocks.get(at).into_iter().flat_map(SequenceRunBlock::runs));
         runs
     }
 
     /// Replaces the block at that position, if any, by blocks of these runs.
-    fn replace(&mut self, at: usize, runs: &[Run]) {
+    fn replace(&mut self, at: usize, runs: &[SequenceRun]) {
         // Sequences mostly ascend, which leaves full blocks behind.
         let is_last = at + 1 >= self.blocks.len();
         let split = match runs.len() {
@@ -216,14 +220,17 @@ impl Answers {
         let (low, high) = runs.split_at(split);
         if high.is_empty()
             && let Some(block) = self.blocks.get_mut(at)
-            && let Some(new) = Block::new(low)
+            && let Some(new) = SequenceRunBlock::new(low)
         {
             self.bytes = self.bytes + new.bytes() - block.bytes();
             *block = new;
             return;
         }
-        let new: Vec<Block> = [low, high].into_iter().filter_map(Block::new).collect();
-        self.bytes += new.iter().map(Block::bytes).sum::<usize>();
+        let new: Vec<SequenceRunBlock> = [low, high]
+            .into_iter()
+            .filter_map(SequenceRunBlock::new)
+            .collect();
+        self.bytes += new.iter().map(SequenceRunBlock::bytes).sum::<usize>();
         let old = at..self.blocks.len().min(at + 1);
         for replaced in self.blocks.splice(old, new) {
             self.bytes -= replaced.bytes();
@@ -231,20 +238,20 @@ impl Answers {
     }
 }
 
-/// Collects answers in ascending order of their sequences.
-impl FromIterator<(u64, OperationIndex)> for Answers {
-    fn from_iter<T: IntoIterator<Item = (u64, OperationIndex)>>(answers: T) -> Self {
-        let mut runs: Vec<Run> = Vec::new();
+/// Collects responses in ascending order of their sequences.
+impl FromIterator<(u64, OperationIndex)> for SessionResponses {
+    fn from_iter<T: IntoIterator<Item = (u64, OperationIndex)>>(responses: T) -> Self {
+        let mut runs: Vec<SequenceRun> = Vec::new();
         let mut count = 0;
-        for (sequence, index) in answers {
+        for (sequence, index) in responses {
             count += 1;
             match runs.last_mut() {
                 Some(run) if run.continues_with(sequence, index) => run.count += 1,
-                _ => runs.push(Run::new(sequence, index)),
+                _ => runs.push(SequenceRun::new(sequence, index)),
             }
         }
-        let blocks: Vec<Block> = runs.chunks(RUNS_MAX).filter_map(Block::new).collect();
-        let bytes = blocks.iter().map(Block::bytes).sum();
+        let blocks: Vec<SequenceRunBlock> = runs.chunks(RUNS_MAX).filter_map(SequenceRunBlock::new).collect();
+        let bytes = blocks.iter().map(SequenceRunBlock::bytes).sum();
         Self {
             blocks,
             open: None,
@@ -254,16 +261,16 @@ impl FromIterator<(u64, OperationIndex)> for Answers {
     }
 }
 
-/// Equal answers may be divided into other blocks.
-impl PartialEq for Answers {
+/// Equal responses may be divided into other blocks.
+impl PartialEq for SessionResponses {
     fn eq(&self, other: &Self) -> bool {
         self.count == other.count && self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Answers {}
+impl Eq for SessionResponses {}
 
-impl Run {
+impl SequenceRun {
     fn new(sequence: u64, index: OperationIndex) -> Self {
         Self {
             sequence,
@@ -301,11 +308,10 @@ impl Run {
     }
 }
 
-impl Block {
-    /// Encodes runs. The first is relative to the sequence before `first` and to index 0. A single answer to the next
-    /// sequence is the difference of the indexes; other runs are a zero, the number of skipped sequences, the
-    /// difference of the indexes, and the count.
-    fn new(runs: &[Run]) -> Option<Self> {
+impl SequenceRunBlock {
+    /// Encodes runs. The first is relative to the sequence before `first` and to index 0. A single response to the next sequence is the
+    /// difference of the indexes; other runs are a zero, the number of skipped sequences, the difference of the indexes, and the count.
+    fn new(runs: &[SequenceRun]) -> Option<Self> {
         let first = runs.first()?.sequence;
         let mut out = Vec::with_capacity(runs.len() * RUN_BYTES_USUAL + FIRST_RUN_BYTES);
         let mut sequence = first.wrapping_sub(1);
@@ -326,7 +332,7 @@ impl Block {
         Some(Self { first, runs })
     }
 
-    fn runs(&self) -> impl Iterator<Item = Run> {
+    fn runs(&self) -> impl Iterator<Item = SequenceRun> {
         let mut from = &*self.runs;
         let mut sequence = self.first.wrapping_sub(1);
         let mut index = OperationIndex(0);
@@ -339,7 +345,7 @@ impl Block {
                 ),
                 step => (0, step, 1),
             };
-            let run = Run {
+            let run = SequenceRun {
                 sequence: sequence.wrapping_add(1).wrapping_add(skipped),
                 index: OperationIndex(index.0.wrapping_add(unzigzag(step))),
                 count,
@@ -399,91 +405,91 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Clone)]
-    enum Change {
+    enum TestResponseChange {
         Insert(u64, OperationIndex),
         Remove(u64),
         TakeBelow(u64),
     }
 
-    fn change() -> impl Strategy<Value = Change> {
+    fn change() -> impl Strategy<Value = TestResponseChange> {
         let sequence = || prop_oneof![8 => 0..300u64, 1 => u64::MAX - 3..=u64::MAX];
         let index = prop_oneof![8 => 1..400u64, 1 => u64::MAX - 3..=u64::MAX];
         prop_oneof![
-            6 => (sequence(), index).prop_map(|(sequence, index)| Change::Insert(sequence, OperationIndex(index))),
+            6 => (sequence(), index).prop_map(|(sequence, index)| TestResponseChange::Insert(sequence, OperationIndex(index))),
             // These form runs.
-            6 => sequence().prop_map(|sequence| Change::Insert(sequence, OperationIndex(sequence.max(1)))),
-            2 => sequence().prop_map(Change::Remove),
-            1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(Change::TakeBelow),
+            6 => sequence().prop_map(|sequence| TestResponseChange::Insert(sequence, OperationIndex(sequence.max(1)))),
+            2 => sequence().prop_map(TestResponseChange::Remove),
+            1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(TestResponseChange::TakeBelow),
         ]
     }
 
     proptest! {
         #[test]
         fn answers_behave_like_a_map(changes in proptest::collection::vec(change(), 0..600)) {
-            let mut answers = Answers::default();
+            let mut responses = SessionResponses::default();
             let mut map = BTreeMap::new();
             for change in changes {
                 match change {
-                    Change::Insert(sequence, index) => {
+                    TestResponseChange::Insert(sequence, index) => {
                         let is_new = !map.contains_key(&sequence);
                         map.entry(sequence).or_insert(index);
-                        prop_assert_eq!(answers.insert(sequence, index), is_new);
+                        prop_assert_eq!(responses.insert(sequence, index), is_new);
                     }
-                    Change::Remove(sequence) => prop_assert_eq!(answers.remove(sequence), map.remove(&sequence)),
-                    Change::TakeBelow(sequence) => {
+                    TestResponseChange::Remove(sequence) => prop_assert_eq!(responses.remove(sequence), map.remove(&sequence)),
+                    TestResponseChange::TakeBelow(sequence) => {
                         let mut taken = Vec::new();
-                        answers.take_below(sequence, &mut taken);
+                        responses.take_below(sequence, &mut taken);
                         prop_assert!(map.extract_if(..sequence, |_, _| true).eq(taken));
                     }
                 }
-                prop_assert_eq!((answers.len(), answers.first()), (map.len(), map.keys().next().copied()));
+                prop_assert_eq!((responses.len(), responses.first()), (map.len(), map.keys().next().copied()));
             }
             for sequence in (0..301).chain(u64::MAX - 4..=u64::MAX) {
-                prop_assert_eq!(answers.get(sequence), map.get(&sequence).copied());
+                prop_assert_eq!(responses.get(sequence), map.get(&sequence).copied());
             }
-            prop_assert!(answers.iter().eq(map.clone()));
-            let collected: Answers = map.into_iter().collect();
-            prop_assert_eq!(&collected, &answers);
-            for answers in [&collected, &answers] {
-                let bytes: usize = answers.blocks.iter().map(Block::bytes).sum();
-                prop_assert_eq!(answers.bytes(), bytes);
+            prop_assert!(responses.iter().eq(map.clone()));
+            let collected: SessionResponses = map.into_iter().collect();
+            prop_assert_eq!(&collected, &responses);
+            for responses in [&collected, &responses] {
+                let bytes: usize = responses.blocks.iter().map(SequenceRunBlock::bytes).sum();
+                prop_assert_eq!(responses.bytes(), bytes);
             }
         }
     }
 
-    /// The answers of a client that ends.
+    /// The responses of a client that ends.
     #[test]
     fn answers_take_few_bytes() {
         for (others, bytes_max) in [(0, 60), (7, 1_024 + 900), (5_000, 2_048 + 900)] {
-            let mut answers = Answers::default();
+            let mut responses = SessionResponses::default();
             for sequence in 1..=1_024 {
-                answers.insert(sequence, OperationIndex(sequence * (others + 1)));
+                responses.insert(sequence, OperationIndex(sequence * (others + 1)));
             }
             assert!(
-                answers.bytes() <= bytes_max,
+                responses.bytes() <= bytes_max,
                 "{} bytes among {others} other clients",
-                answers.bytes()
+                responses.bytes()
             );
         }
     }
 
     #[test]
     fn low_sequences_can_be_dropped() {
-        let mut answers: Answers = (1..=1_000)
+        let mut responses: SessionResponses = (1..=1_000)
             .map(|sequence| (sequence, OperationIndex(sequence * 2)))
             .collect();
-        answers.drop_below(200);
+        responses.drop_below(200);
         assert!(
-            (100..=200).contains(&answers.first().unwrap()),
+            (100..=200).contains(&responses.first().unwrap()),
             "{:?}",
-            answers.first()
+            responses.first()
         );
-        let lowest = answers.drop_half().unwrap();
+        let lowest = responses.drop_half().unwrap();
         assert!((500..=700).contains(&lowest), "{lowest}");
-        assert_eq!(answers.get(lowest - 1), None);
-        assert_eq!(answers.get(lowest), Some(OperationIndex(lowest * 2)));
-        assert_eq!(answers.iter().count(), answers.len());
-        while answers.drop_half().is_some() {}
-        assert_eq!((answers.len(), answers.bytes()), (0, 0));
+        assert_eq!(responses.get(lowest - 1), None);
+        assert_eq!(responses.get(lowest), Some(OperationIndex(lowest * 2)));
+        assert_eq!(responses.iter().count(), responses.len());
+        while responses.drop_half().is_some() {}
+        assert_eq!((responses.len(), responses.bytes()), (0, 0));
     }
 }
